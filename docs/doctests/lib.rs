@@ -53,7 +53,8 @@ pub fn check_snapshots(mut host: impl HostTables) {
 pub async fn check_failover(
     start: impl AsyncFn(MemberId, PathBuf, Vec<(MemberId, String)>) -> Result<Handle, OpenError>,
 ) {
-    let (directory, members) = (tempfile::tempdir().unwrap(), addresses(3));
+    let directory = tempfile::tempdir().unwrap();
+    let members = addresses(3);
     let mut handles = Vec::new();
     for (id, _) in &members {
         handles.push(
@@ -72,7 +73,8 @@ pub async fn check_replacement(
     join: impl AsyncFn(Config) -> Result<Handle, OpenError>,
     replace: impl AsyncFn(Group) -> Result<(), GroupError>,
 ) {
-    let (directory, members) = (tempfile::tempdir().unwrap(), addresses(4));
+    let directory = tempfile::tempdir().unwrap();
+    let members = addresses(4);
     let config = |id: u64, known| {
         Config::new(MemberId(id), directory.path().join(id.to_string()), members[..known].to_vec())
     };
@@ -117,7 +119,8 @@ pub async fn check_remote_client(
     serve: impl Fn(&mut Config, &str),
     lock: impl AsyncFn(Vec<String>) -> Result<(), Box<dyn std::error::Error>>,
 ) {
-    let (directory, mut members) = (tempfile::tempdir().unwrap(), addresses(2));
+    let directory = tempfile::tempdir().unwrap();
+    let mut members = addresses(2);
     let (_, for_clients) = members.pop().unwrap();
     let mut config = Config::new(MemberId(1), directory.path().join("store"), members);
     serve(&mut config, &for_clients);

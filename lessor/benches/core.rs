@@ -21,7 +21,8 @@ fn main() {
 /// Renews a random lease.
 #[divan::bench(args = LEASES, sample_size = 1_000)]
 fn renew(bencher: Bencher<'_, '_>, leases: u64) {
-    let (mut lessor, mut random) = (primary(leases, short), Random::default());
+    let mut lessor = primary(leases, short);
+    let mut random = Random::default();
     bencher
         .bench_local(|| lessor.try_renew(NOW, id(random.below(leases))).expect("the lease exists"));
 }
@@ -29,7 +30,8 @@ fn renew(bencher: Bencher<'_, '_>, leases: u64) {
 /// Renews a random lease while a listing keeps the expiry index.
 #[divan::bench(args = LEASES, sample_size = 1_000)]
 fn renew_while_listed(bencher: Bencher<'_, '_>, leases: u64) {
-    let (mut lessor, mut random) = (in_order(leases, LeaseOrder::Expiry), Random::default());
+    let mut lessor = in_order(leases, LeaseOrder::Expiry);
+    let mut random = Random::default();
     let mut now = NOW;
     bencher.bench_local(|| {
         now += Duration::from_micros(1);
@@ -46,7 +48,8 @@ fn grant(bencher: Bencher<'_, '_>, leases: u64) {
         || primary(0, short),
         |lessor| {
             for number in 0..leases {
-                let (id, ttl) = (id(number), short(number));
+                let id = id(number);
+                let ttl = short(number);
                 lessor.apply(NOW, Command::Grant { id, ttl }).expect("the ID is unused");
                 drain(lessor);
             }
@@ -73,10 +76,12 @@ fn revoke(bencher: Bencher<'_, '_>, leases: u64) {
 /// Attaches a second item to a random lease, and detaches it.
 #[divan::bench(args = LEASES, sample_size = 1_000)]
 fn attach_and_detach(bencher: Bencher<'_, '_>, leases: u64) {
-    let (mut lessor, mut random) = (with_items(leases), Random::default());
+    let mut lessor = with_items(leases);
+    let mut random = Random::default();
     bencher.bench_local(|| {
         let number = random.below(leases);
-        let (id, items) = (id(number), vec![Item::from(format!("{number:08}/b"))]);
+        let id = id(number);
+        let items = vec![Item::from(format!("{number:08}/b"))];
         lessor.apply(NOW, Command::Attach { id, items: items.clone() }).expect("the lease exists");
         lessor.apply(NOW, Command::Detach { id, items }).expect("the lease exists");
         drain(&mut lessor);
@@ -96,7 +101,8 @@ fn page_by_expiry(bencher: Bencher<'_, '_>, leases: u64) {
 }
 
 fn page(bencher: Bencher<'_, '_>, leases: u64, order: LeaseOrder) {
-    let (lessor, mut random) = (in_order(leases, order), Random::default());
+    let lessor = in_order(leases, order);
+    let mut random = Random::default();
     bencher.bench_local(|| {
         let after = lessor.lookup(id(random.below(leases)));
         black_box(lessor.leases(order, after.as_ref(), 1_000))
@@ -311,7 +317,8 @@ fn recovered(leases: u64, ttl: impl Fn(u64) -> Ttl) -> Lessor {
 fn with_items(leases: u64) -> Lessor {
     let mut lessor = primary(leases, short);
     for number in 0..leases {
-        let (id, items) = (id(number), vec![Item::from(format!("{number:08}/a"))]);
+        let id = id(number);
+        let items = vec![Item::from(format!("{number:08}/a"))];
         lessor.apply(NOW, Command::Attach { id, items }).expect("the lease exists");
         drain(&mut lessor);
     }

@@ -74,14 +74,17 @@ fn grants() -> Outcome {
         "two ph."
     );
     for callers in [1, 16, 256, 4096] {
-        let (mut single, mut double, mut through) = (Vec::new(), Vec::new(), Vec::new());
+        let mut single = Vec::new();
+        let mut double = Vec::new();
+        let mut through = Vec::new();
         for _ in 0..ROUNDS {
             single.push(raw_grants(callers, false)?);
             double.push(raw_grants(callers, true)?);
             through.push(runtime(2)?.block_on(durable_grants(callers))?);
         }
         through.sort_by(|a, b| a.rate.total_cmp(&b.rate));
-        let (single, double) = (median(single), median(double));
+        let single = median(single);
+        let double = median(double);
         let Durable { rate, batch, mut latencies } = through.swap_remove(ROUNDS / 2);
         latencies.sort_unstable();
         let at = |share: usize| latencies[(latencies.len() - 1) * share / 1000].as_secs_f64() * 1e3;
@@ -194,7 +197,9 @@ async fn both_rates(tasks: u64) -> Outcome<(f64, f64, f64)> {
     let plain = Renewers::new(open(plain, None).await?, tasks).await?;
     let recorded = RedbBackend::open(directory.path().join("recorded.redb"))?;
     let recorded = Renewers::new(open(recorded, Some(recorder)).await?, tasks).await?;
-    let (mut without, mut with, mut shares) = (Vec::new(), Vec::new(), Vec::new());
+    let mut without = Vec::new();
+    let mut with = Vec::new();
+    let mut shares = Vec::new();
     for _ in 0..TURNS {
         without.push(plain.rate(TURN).await?);
         with.push(recorded.rate(TURN).await?);
@@ -259,8 +264,11 @@ fn recovery() -> Outcome {
     let directory = temp_dir()?;
     let path = directory.path().join("leases.redb");
     fill(&path, LEASES)?;
-    let (mut scans, mut opens, mut loads, mut recovers, mut sums) =
-        (Vec::new(), Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    let mut scans = Vec::new();
+    let mut opens = Vec::new();
+    let mut loads = Vec::new();
+    let mut recovers = Vec::new();
+    let mut sums = Vec::new();
     let mut held = 0;
     for _ in 0..ROUNDS {
         scans.push(timed(|| scan(&path))?.0);
@@ -344,7 +352,8 @@ fn runtime(threads: usize) -> Outcome<tokio::runtime::Runtime> {
 
 /// Repeats `work`, which returns its number of operations, and returns the operations per second.
 fn rate(mut work: impl FnMut() -> Outcome<u64>) -> Outcome<f64> {
-    let (start, mut done) = (Clock::now(), 0);
+    let start = Clock::now();
+    let mut done = 0;
     while start.elapsed() < ROUND {
         done += work()?;
     }

@@ -37,7 +37,8 @@ fn items() -> Outcome {
     let engine = Engine::open(0)?;
     let items: Vec<Item> = (0..MILLION).map(|item| format!("service/{item:07}").into()).collect();
     let half = || items[..items.len() / 2].to_vec();
-    let (one, other) = (id(1), id(2));
+    let one = id(1);
+    let other = id(2);
     for id in [one, other] {
         engine.once(|leases| async move { leases.grant(Some(id), HOUR).await })?;
     }
@@ -255,7 +256,8 @@ impl<F: Future> Future for Timed<'_, F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
-        let (start, on_cpu) = (Clock::now(), cpu_time());
+        let start = Clock::now();
+        let on_cpu = cpu_time();
         let polled = self.work.as_mut().poll(context);
         let wall = u64::try_from(start.elapsed().as_nanos()).unwrap_or(u64::MAX);
         self.longest_poll.wall.fetch_max(wall, Ordering::Relaxed);

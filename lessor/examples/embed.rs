@@ -40,11 +40,14 @@ impl Host {
 }
 
 fn main() -> Result<(), lessor::Error> {
-    let (clock, mut host, mut lessor) = (start(), Host::default(), Lessor::new(&Config::default()));
+    let clock = start();
+    let mut host = Host::default();
+    let mut lessor = Lessor::new(&Config::default());
     let now = || Instant::ZERO.saturating_add(clock.elapsed());
     lessor.promote(now(), Duration::ZERO);
     for (id, key, secs) in [(1, "service/web", 1), (2, "service/db", 2)] {
-        let (id, item) = (LeaseId::new(id).expect("not zero"), Item::from(key));
+        let id = LeaseId::new(id).expect("not zero");
+        let item = Item::from(key);
         lessor.apply(now(), Command::Grant { id, ttl: Ttl::from_secs(secs) })?;
         lessor.apply(now(), Command::Attach { id, items: vec![item.clone()] })?;
         host.values.insert(item, "10.0.0.7");

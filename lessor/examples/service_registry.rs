@@ -164,7 +164,8 @@ async fn register(folder: &Path, name: &str, address: &str, secs: &str) -> Resul
     let log = Clock::start();
     let Registry { leases, .. } = Registry::open(folder).await?;
     let Granted { id, ttl, .. } = leases.grant(None, Duration::from_secs(secs.parse()?)).await?;
-    let (items, payload) = (vec![name.into()], address.into());
+    let items = vec![name.into()];
+    let payload = address.into();
     leases.host(HostCommand { lease: Some(id), items, payload }).await?;
     let mut alive = leases.keep_alive(id).await?;
     log.say(&format!("registered {name} at {address} under lease {id}, ttl {ttl}"));
@@ -173,14 +174,16 @@ async fn register(folder: &Path, name: &str, address: &str, secs: &str) -> Resul
 
 /// Shows the services that are registered.
 async fn list(folder: &Path) -> Result<()> {
-    let (log, registry) = (Clock::start(), Registry::open(folder).await?);
+    let log = Clock::start();
+    let registry = Registry::open(folder).await?;
     show(&log, &registry.services()?);
     registry.stop().await
 }
 
 /// Shows the services that are registered, and again whenever that has changed, until there are none.
 async fn watch(folder: &Path) -> Result<()> {
-    let (log, registry) = (Clock::start(), Registry::open(folder).await?);
+    let log = Clock::start();
+    let registry = Registry::open(folder).await?;
     let mut services = registry.services()?;
     show(&log, &services);
     while !services.is_empty() {
@@ -198,7 +201,8 @@ async fn story_in_a_new_folder() -> Result<()> {
 /// Registers in a child, kills it, opens its store, and sees the name stay and go.
 async fn story(folder: &Path) -> Result<()> {
     let log = Clock::start();
-    let (ttl, extend) = (Duration::from_secs(3), Config::default().extend);
+    let ttl = Duration::from_secs(3);
+    let extend = Config::default().extend;
     log.say("another process registers web with a ttl of 3 s, and keeps it alive");
     let mut child = Registered::spawn(folder, "web", "10.0.0.7:8080", ttl)?;
     sleep(Duration::from_secs(4)).await;

@@ -55,7 +55,8 @@ impl Stopwatch {
 
 /// Receives a message, unless this process runs or sleeps for `limit` first.
 pub(crate) fn recv_within<T>(messages: &Receiver<T>, limit: Duration) -> Option<T> {
-    let (mut stopwatch, mut elapsed) = (Stopwatch::default(), Duration::ZERO);
+    let mut stopwatch = Stopwatch::default();
+    let mut elapsed = Duration::ZERO;
     while elapsed < limit {
         match messages.recv_timeout(LAP) {
             Err(RecvTimeoutError::Timeout) => elapsed += stopwatch.lap_of_process(LAP),
@@ -124,7 +125,8 @@ mod tests {
 
     #[test]
     fn waiting_for_the_machine_does_not_count() {
-        let (mut stopwatch, lap) = (Stopwatch::default(), Duration::from_secs(1));
+        let mut stopwatch = Stopwatch::default();
+        let lap = Duration::from_secs(1);
         let mut charge = |state: &str, user: u64| {
             let stat = format!("7 (a) b) {state} 1 7 7 0 -1 0 9 0 0 0 {user} 5 0 0 20 0 1 0");
             stopwatch.charge(Usage::parse(&stat), lap).as_millis()

@@ -15,7 +15,8 @@ pub fn holds<A: Arbitrary + Debug>(cases: usize, law: fn(&A) -> Outcome) {
     while let Some(next) = smaller.next() {
         if let Err(still_broken) = check_law(law, &next) {
             smaller = next.shrink();
-            (input, broken) = (next, still_broken);
+            input = next;
+            broken = still_broken;
         }
     }
     panic!("{broken}\nof {input:?}");

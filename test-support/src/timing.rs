@@ -56,7 +56,8 @@ fn overload() -> Option<String> {
 /// Reads the clock for a moment. It jumps whenever this thread was preempted.
 fn processor_share() -> f64 {
     let start = Instant::now();
-    let (mut last, mut running) = (start, Duration::ZERO);
+    let mut last = start;
+    let mut running = Duration::ZERO;
     while last - start < Duration::from_millis(500) {
         let previous = std::mem::replace(&mut last, Instant::now());
         if last - previous < Duration::from_micros(200) {

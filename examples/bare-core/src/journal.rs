@@ -42,7 +42,8 @@ impl Journal {
         let journal = Self { disk };
         let mut bytes = vec![0; usize::try_from(journal.disk.len()?)?];
         journal.disk.read(0, &mut bytes)?;
-        let (mut rest, mut stored) = (Reader(&bytes), Stored::default());
+        let mut rest = Reader(&bytes);
+        let mut stored = Stored::default();
         while let Some((mut rows, next)) = rest.record() {
             while !rows.0.is_empty() {
                 stored.apply(rows.row().ok_or("the journal has a malformed row")?);
@@ -120,7 +121,8 @@ struct Reader<'a>(&'a [u8]);
 impl<'a> Reader<'a> {
     /// The rows of the first record and what follows it, if that record is complete.
     fn record(mut self) -> Option<(Self, Self)> {
-        let (length, sum) = (self.number()?, self.number()?);
+        let length = self.number()?;
+        let sum = self.number()?;
         let body = self.bytes(length).filter(|body| checksum(body) == sum)?;
         Some((Self(body), self))
     }
@@ -128,7 +130,9 @@ impl<'a> Reader<'a> {
     fn row(&mut self) -> Option<Row> {
         Some(match self.number()? {
             1 => {
-                let (id, ttl, remaining) = (self.id()?, self.number()?, self.number()?);
+                let id = self.id()?;
+                let ttl = self.number()?;
+                let remaining = self.number()?;
                 let remaining = (remaining > 0).then(|| Ttl::from_millis(remaining));
                 Row::Write(Write::PutLease(LeaseRecord {
                     id,

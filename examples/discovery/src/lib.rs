@@ -30,10 +30,12 @@ pub fn options() -> ConnectOptions {
 pub async fn keep_alive(
     etcd: &Client,
 ) -> Result<(i64, impl Future<Output = Error> + use<>), Error> {
-    let (mut etcd, mut sent) = (etcd.clone(), Instant::now());
+    let mut etcd = etcd.clone();
+    let mut sent = Instant::now();
     let lease = timeout(INTERVAL, etcd.lease_grant(TTL.as_secs().try_into()?, None)).await??.id();
     let renew_loop = async move {
-        let (mut valid_until, mut pause) = (sent + TTL, INTERVAL);
+        let mut valid_until = sent + TTL;
+        let mut pause = INTERVAL;
         let renew =
             async |etcd: &mut Client| timeout(INTERVAL / 2, etcd.lease_keep_alive(lease)).await;
         loop {
@@ -41,7 +43,8 @@ pub async fn keep_alive(
             sent = Instant::now();
             match timeout_at(valid_until, renew(&mut etcd)).await {
                 Ok(Ok(Ok(_))) if sent < valid_until => {
-                    (valid_until, pause) = (sent + TTL, INTERVAL);
+                    valid_until = sent + TTL;
+                    pause = INTERVAL;
                 }
                 Ok(Ok(Err(gone @ etcd_client::Error::LeaseKeepAliveError(_)))) => {
                     return gone.into();

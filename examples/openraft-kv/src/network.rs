@@ -67,7 +67,8 @@ async fn send(stream: &mut TcpStream, value: impl Serialize) -> Result<(), Error
 }
 
 async fn receive<T: DeserializeOwned>(stream: &mut TcpStream) -> Result<T, Error> {
-    let (length, mut body) = (stream.read_u32().await?, Vec::new());
+    let length = stream.read_u32().await?;
+    let mut body = Vec::new();
     stream.take(length.into()).read_to_end(&mut body).await?;
     Ok(postcard::from_bytes(&body)?)
 }

@@ -52,7 +52,8 @@ fn delete(
     write: &WriteTransaction,
     RangeDelete { lease, items }: &RangeDelete,
 ) -> Result<(), redb::Error> {
-    let (mut values, prefix) = (write.open_table(VALUES)?, format!("value/{lease}/"));
+    let mut values = write.open_table(VALUES)?;
+    let prefix = format!("value/{lease}/");
     for key in items.iter().filter_map(|it| str::from_utf8(it.key()).ok()?.strip_prefix(&prefix)) {
         if values.get(key)?.is_some_and(|it| it.value().1 == Some(lease.get())) {
             values.remove(key)?;

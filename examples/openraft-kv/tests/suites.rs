@@ -126,10 +126,12 @@ impl Cluster {
     async fn relay(&self, from: u64, to: u64) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let (target, isolated) = (self.members[&to].address.clone(), self.isolated.subscribe());
+        let target = self.members[&to].address.clone();
+        let isolated = self.isolated.subscribe();
         tokio::spawn(async move {
             while let Ok((mut near, _)) = listener.accept().await {
-                let (target, mut isolated) = (target.clone(), isolated.clone());
+                let target = target.clone();
+                let mut isolated = isolated.clone();
                 tokio::spawn(async move {
                     let copy = async {
                         let mut far = TcpStream::connect(target).await?;

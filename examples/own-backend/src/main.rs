@@ -50,7 +50,8 @@ impl Backend for AppendOnly {
         let len = self.disk.len().map_err(BackendError::other)?;
         let mut bytes = vec![0; usize::try_from(len).map_err(BackendError::other)?];
         self.disk.read(0, &mut bytes).map_err(BackendError::other)?;
-        let (mut rest, mut state) = (&*bytes, MemoryBackend::new());
+        let mut rest = &*bytes;
+        let mut state = MemoryBackend::new();
         while let Some((transaction, next)) = record(rest) {
             state.commit(transaction)?;
             rest = next;
@@ -69,7 +70,8 @@ impl Backend for AppendOnly {
 
     fn commit(&mut self, transaction: Transaction) -> Result<(), BackendError> {
         if transaction.after != self.applied {
-            let (after, stored) = (transaction.after, self.applied);
+            let after = transaction.after;
+            let stored = self.applied;
             return Err(BackendError::OutOfOrder { after, stored });
         }
         let body = serde_json::to_vec(&transaction).map_err(BackendError::other)?;

@@ -23,16 +23,20 @@ struct PlainLoop;
 
 impl Host for PlainLoop {
     async fn run(&self, mut seat: Seat) -> Result<(), HostError> {
-        let (runtime, mut backend) = (seat.runtime(), seat.open_backend().await?);
+        let runtime = seat.runtime();
+        let mut backend = seat.open_backend().await?;
         let (stored, backend) = runtime.run_blocking(move || (backend.load(), backend)).await;
-        let (stored, backend) = (stored?, Some(backend));
+        let stored = stored?;
+        let backend = Some(backend);
         let id_salt = Some(seat.config().id_salt.unwrap_or(stored.id_salt));
-        let (digest, at) = (stored.digest, StateAt::from(stored));
+        let digest = stored.digest;
+        let at = StateAt::from(stored);
         let member = Member::new(&seat.config().with_id_salt(id_salt), &at)?;
         if member.lessor().digest() != digest {
             return Err("the store has another digest than its leases".into());
         }
-        let (mut log, tap) = (seat.log()?, seat.tap());
+        let mut log = seat.log()?;
+        let tap = seat.tap();
         log.start(at.applied)?;
         let (sender, requests) = mpsc::unbounded_channel();
         seat.serve_with(move |request| {
@@ -41,7 +45,9 @@ impl Host for PlainLoop {
             let _ = sender.send((request, reply));
             async { answer.await.unwrap_or(Err(RequestError::Unknown)).map_err(CallError::Request) }
         });
-        let (committing, callers, tickets) = (Box::pin(pending()), BTreeMap::new(), 0);
+        let committing = Box::pin(pending());
+        let callers = BTreeMap::new();
+        let tickets = 0;
         let running =
             Running { runtime, member, log, tap, backend, committing, callers, tickets, requests };
         running.run(&seat).await
@@ -96,7 +102,8 @@ impl Running {
             let input = tokio::select! {
                 biased;
                 ((result, backend), applied) = &mut self.committing => {
-                    (self.backend, self.committing) = (Some(backend), Box::pin(pending()));
+                    self.backend = Some(backend);
+                    self.committing = Box::pin(pending());
                     result?;
                     self.log.applied(applied);
                     let hasty = cfg!(feature = "hasty");

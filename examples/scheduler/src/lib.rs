@@ -61,7 +61,8 @@ async fn lead(
     attempts: watch::Sender<u32>,
 ) -> Result<(), Error> {
     let leadership = Election::new(session, "scheduler")?.campaign(name).await?;
-    let (token, mut ticks) = (leadership.token(), interval(Duration::from_secs(1)));
+    let token = leadership.token();
+    let mut ticks = interval(Duration::from_secs(1));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     tracing::info!(%token, "elected");
     loop {

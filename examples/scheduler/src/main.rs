@@ -15,7 +15,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     for (id, port) in [1, 2, 3].map(|id| (MemberId(id), TcpListener::bind("127.0.0.1:0"))) {
         members.push((id, port?.local_addr()?.to_string()));
     }
-    let (jobs, finished) = (&RefCell::default(), &Notify::new());
+    let jobs = &RefCell::default();
+    let finished = &Notify::new();
     let mut nodes = Vec::new();
     for (id, _) in &members {
         let config =

@@ -30,7 +30,8 @@ fn schedules_each_job_once() {
     Simulation::new(State::default)
         .members(3)
         .clients(["node-1", "node-2", "node-3"], async |client| {
-            let (environment, stop) = (Simulated(client.clone()), client.stop_requested());
+            let environment = Simulated(client.clone());
+            let stop = client.stop_requested();
             Ok(scheduler::run(client.name(), client.handle(), &environment, stop).await?)
         })
         .invariant("no job is done twice", |state| state.jobs.done.is_sorted_by(|a, b| a < b))

@@ -47,13 +47,16 @@ pub(crate) struct Subscriber {
 
 impl Subscriptions {
     pub(crate) fn new(revision: i64) -> Self {
-        let (ranges, mailboxes) = (IntervalMap::new(), BTreeMap::new());
+        let ranges = IntervalMap::new();
+        let mailboxes = BTreeMap::new();
         Self(Arc::new(Mutex::new(Index { revision, ranges, mailboxes, next_id: 0 })))
     }
 
     pub(crate) fn subscriber(&self) -> Subscriber {
-        let (mut index, mailbox) = (self.lock(), Mailbox::default());
-        let (id, notify) = (index.next_id, mailbox.notify.clone());
+        let mut index = self.lock();
+        let mailbox = Mailbox::default();
+        let id = index.next_id;
+        let notify = mailbox.notify.clone();
         index.next_id += 1;
         index.mailboxes.insert(id, mailbox);
         Subscriber { subscriptions: self.clone(), id, notify }
@@ -110,8 +113,8 @@ impl Subscriber {
             Bound::Excluded(end) => Edge::Key(end.into(), false),
             Bound::Unbounded => Edge::End,
         };
-        let (range, mut index) =
-            (Interval::new(Edge::Key(range.key.into(), false), end), self.subscriptions.lock());
+        let range = Interval::new(Edge::Key(range.key.into(), false), end);
+        let mut index = self.subscriptions.lock();
         if index.revision != seen {
             return false;
         }
@@ -193,7 +196,8 @@ mod tests {
     #[test]
     fn many_ranges_come_and_go() {
         let subscriptions = Subscriptions::new(1);
-        let (mut subscriber, mut waiting) = (subscriptions.subscriber(), BTreeMap::new());
+        let mut subscriber = subscriptions.subscriber();
+        let mut waiting = BTreeMap::new();
         let mut random = 1_u32;
         let mut draw = || {
             random = random.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
@@ -201,7 +205,8 @@ mod tests {
         };
         for revision in 2..5_000 {
             for _ in 0..8 {
-                let (token, start) = (i64::from(draw() % 600), draw());
+                let token = i64::from(draw() % 600);
+                let start = draw();
                 let range = [start, start + 1 + draw() % 400].map(u16::to_be_bytes);
                 subscriber.unsubscribe(token);
                 assert!(subscriber.subscribe(
@@ -224,7 +229,8 @@ mod tests {
     #[test]
     fn a_reused_token_inherits_nothing() {
         let subscriptions = Subscriptions::new(1);
-        let (mut subscriber, range) = (subscriptions.subscriber(), KeyRange::new(b"a", b""));
+        let mut subscriber = subscriptions.subscriber();
+        let range = KeyRange::new(b"a", b"");
         assert!(subscriber.subscribe(7, range, 1));
         subscriptions.handle_changes(2, &[(2, b"a"[..].into())]);
         subscriber.unsubscribe(7);

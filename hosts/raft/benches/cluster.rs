@@ -60,10 +60,8 @@ const SAMPLE: &str = "BENCH_SAMPLE";
 async fn sample(clients: usize) -> Result<[u64; 4]> {
     let cluster = Cluster::bootstrap(3).await?;
     let leader = cluster.leader().await?;
-    let (at_leader, at_follower) = (
-        cluster.measure(leader, clients).await?,
-        cluster.measure((leader + 1) % 3, clients).await?,
-    );
+    let at_leader = cluster.measure(leader, clients).await?;
+    let at_follower = cluster.measure((leader + 1) % 3, clients).await?;
     cluster.stop().await?;
     Ok([at_leader.grants.0, at_leader.renews.0, at_follower.grants.0, at_follower.renews.0])
 }
@@ -143,7 +141,8 @@ impl Cluster {
         for _ in 0..clients {
             ids.push(leases.grant(None, HOUR).await?.id);
         }
-        let (ids, next) = (Arc::new(ids), Arc::new(AtomicUsize::new(0)));
+        let ids = Arc::new(ids);
+        let next = Arc::new(AtomicUsize::new(0));
         let engine = leases.clone();
         let grants = rate(clients, move || {
             let leases = engine.clone();
@@ -186,10 +185,13 @@ async fn rate<F>(
 where
     F: Future<Output = bool> + Send,
 {
-    let (done, start, before) = (Arc::new(AtomicU64::new(0)), Instant::now(), loopback()?);
+    let done = Arc::new(AtomicU64::new(0));
+    let start = Instant::now();
+    let before = loopback()?;
     let mut tasks = JoinSet::new();
     for _ in 0..clients {
-        let (request, done) = (request.clone(), done.clone());
+        let request = request.clone();
+        let done = done.clone();
         tasks.spawn(async move {
             while start.elapsed() < SPAN {
                 done.fetch_add(u64::from(request().await), Ordering::Relaxed);

@@ -34,7 +34,8 @@ async fn measure(members: &[Handle], waiters: usize) -> Result<(), Box<dyn Error
     let probe = Session::new(&members[0], TTL).await?;
     let commit = |round: usize| members[round % 3].attach(probe.lease(), [round.to_string()]);
     let enqueue = async |number: usize| {
-        let (member, name) = (&members[number % 3], waiters.to_string());
+        let member = &members[number % 3];
+        let name = waiters.to_string();
         let session = Session::new(member, TTL).await?;
         let mutex = Mutex::new(&session, name)?;
         let waiter = tokio::spawn(async move { (mutex.lock().await, Instant::now()) });
@@ -46,11 +47,13 @@ async fn measure(members: &[Handle], waiters: usize) -> Result<(), Box<dyn Error
         Ok::<_, Box<dyn Error>>((session, waiter))
     };
     let (mut holder, first) = enqueue(0).await?;
-    let (mut guard, mut queue) = (first.await?.0?, VecDeque::new());
+    let mut guard = first.await?.0?;
+    let mut queue = VecDeque::new();
     for number in 1..=waiters {
         queue.push_back(enqueue(number).await?);
     }
-    let (mut commits, mut handovers) = (Vec::new(), Vec::new());
+    let mut commits = Vec::new();
+    let mut handovers = Vec::new();
     for round in 0..ROUNDS {
         let (session, next) = queue.pop_front().expect("it is refilled");
         sleep(Duration::from_millis(5)).await;
@@ -64,7 +67,8 @@ async fn measure(members: &[Handle], waiters: usize) -> Result<(), Box<dyn Error
         let (next, acquired) = next.await?;
         handovers.push(acquired - start);
         holder.close().await?;
-        (holder, guard) = (session, next?);
+        holder = session;
+        guard = next?;
         queue.push_back(enqueue(waiters + 1 + round).await?);
     }
     let before = commit(0).await?;

@@ -161,11 +161,13 @@ impl Admin {
     ///
     /// [`AdminError::Backup`], also if the file exists, or [`AdminError::Connection`].
     pub async fn backup(&self, path: impl AsRef<Path>) -> Result<LogIndex, AdminError> {
-        let (platform, client, path) =
-            (self.platform(), self.connect(CHUNK_PROTOCOL), path.as_ref());
+        let platform = self.platform();
+        let client = self.connect(CHUNK_PROTOCOL);
+        let path = path.as_ref();
         let failed =
             |error: LogError| AdminError::Backup(format!("{}: {error}", path.display()).into());
-        let (files, name) = (platform.files(), path.to_owned());
+        let files = platform.files();
+        let name = path.to_owned();
         let create = move || Ok(NewFile::create(files, &name)?);
         let mut copy = run_blocking(&*platform, create).await.map_err(failed)?;
         let mut offset = 0;
@@ -190,7 +192,8 @@ impl Admin {
     /// Copies the member's store into memory, for the simulator.
     #[doc(hidden)]
     pub async fn download(&self) -> Result<Vec<u8>, AdminError> {
-        let (client, mut bytes) = (self.connect(CHUNK_PROTOCOL), Vec::new());
+        let client = self.connect(CHUNK_PROTOCOL);
+        let mut bytes = Vec::new();
         loop {
             match self.backup_chunk(&client, bytes.len() as u64).await? {
                 chunk if chunk.is_empty() => return Ok(bytes),
@@ -230,8 +233,8 @@ impl Admin {
     fn connect(&self, protocol: u16) -> Client {
         let platform = self.platform();
         let endpoint = Endpoint { platform: platform.clone(), security: self.security.clone() };
-        let (hello, address) =
-            (Hello::of_admin(protocol, &self.group, self.member), self.address.clone());
+        let hello = Hello::of_admin(protocol, &self.group, self.member);
+        let address = self.address.clone();
         Client::new(&*platform, async move { endpoint.connect(&address, &hello).await })
     }
 }

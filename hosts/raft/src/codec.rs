@@ -130,7 +130,8 @@ impl Checksummed {
 impl SnapshotHeader {
     pub(crate) fn metadata(&self) -> SnapshotMetadata {
         let mut metadata = SnapshotMetadata::default();
-        (metadata.index, metadata.term) = (self.index, self.term);
+        metadata.index = self.index;
+        metadata.term = self.term;
         metadata.set_conf_state(ConfState::from((self.voters.clone(), self.learners.clone())));
         metadata
     }
@@ -151,7 +152,9 @@ impl Chunk {
         let mut snapshot = message.take_snapshot();
         let mut metadata = snapshot.take_metadata();
         let ConfState { voters, learners, .. } = metadata.take_conf_state();
-        let (index, term, len) = (metadata.index, metadata.term, snapshot.data.len() as u64);
+        let index = metadata.index;
+        let term = metadata.term;
+        let len = snapshot.data.len() as u64;
         let id = (message.term, index);
         let header = SnapshotHeader { id, index, term, voters, learners, len, leases_len: len };
         Self { header, attempt: 0, offset: 0, data: Checksummed::new(snapshot.data) }

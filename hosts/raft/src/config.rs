@@ -78,7 +78,8 @@ impl Config {
         path: impl AsRef<Path>,
         members: impl IntoIterator<Item = (MemberId, String)>,
     ) -> Self {
-        let (mut by_number, mut twice) = (BTreeMap::new(), None);
+        let mut by_number = BTreeMap::new();
+        let mut twice = None;
         for (member, address) in members {
             twice = by_number.insert(member, address).map(|_| member).or(twice);
         }
@@ -114,7 +115,8 @@ impl Config {
         let mut by_address = BTreeMap::new();
         for (member, address) in &self.members {
             if let Some(other) = by_address.insert(address, *member) {
-                let (members, address) = ((other, *member), address.clone());
+                let members = (other, *member);
+                let address = address.clone();
                 return Err(OpenError::SameAddress { members, address });
             }
         }

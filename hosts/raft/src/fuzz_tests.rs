@@ -46,7 +46,8 @@ pub(crate) fn mutants_of(corpus: Vec<Vec<u8>>) -> impl Iterator<Item = Vec<u8>> 
 
 #[test]
 fn a_message_is_rejected_or_survives_a_round_trip() {
-    let (own, mut accepted) = (Hello::of_member("leases", MemberId(2), ""), 0);
+    let own = Hello::of_member("leases", MemberId(2), "");
+    let mut accepted = 0;
     for bytes in mutants(|frame| frame) {
         for kind in ["call", "reply", "message"] {
             let Some((again, meaning)) = transcode(kind, &bytes) else { continue };

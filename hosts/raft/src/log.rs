@@ -316,8 +316,10 @@ impl<R: Runtime, T: Transport> RaftLog<R, T> {
 
 impl<R: Runtime, T: Transport> Log for RaftLog<R, T> {
     fn start(&mut self, applied: LogIndex) -> Result<(), LogError> {
-        let (settings, spools) = (self.settings.clone(), self.spools.clone());
-        let (founding, saved) = (std::mem::take(&mut self.founding), self.saved.take());
+        let settings = self.settings.clone();
+        let spools = self.spools.clone();
+        let founding = std::mem::take(&mut self.founding);
+        let saved = self.saved.take();
         let mut peer = Peer::new(settings, founding, self.limits, spools, saved, applied)?;
         peer.set_address(self.transport.advertised_address());
         self.peer = Some(peer);

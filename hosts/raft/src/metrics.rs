@@ -91,7 +91,8 @@ impl Metrics {
     ) -> impl FnOnce() -> T + use<T, F> {
         let saves = self.saves.clone();
         move || {
-            let (began, result) = (std::time::Instant::now(), save());
+            let began = std::time::Instant::now();
+            let result = save();
             saves.record(began.elapsed());
             result
         }

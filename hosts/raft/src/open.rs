@@ -107,15 +107,18 @@ pub async fn open_on<B: Backend>(
     let span = info_span!("member", group = config.group, member = config.member.0);
     let runtime = PlatformRuntime(TokioRuntime::new(), platform.clone());
     let absolute = config.absolute_path();
-    let (mut clients, mut client_guard) = (None, None);
+    let mut clients = None;
+    let mut client_guard = None;
     if let Some(listener) = &config.clients {
         let connections =
             Arc::new(Semaphore::new(listener.max_connections.min(Semaphore::MAX_PERMITS)));
         let (port, guard) = ClientPort::bind(listener, &config, connections).await?.guarded();
-        (clients, client_guard) = (Some((port, listener.allow_host_commands)), Some(guard));
+        clients = Some((port, listener.allow_host_commands));
+        client_guard = Some(guard);
     }
 
-    let (files, path) = (platform.files(), config.path.clone());
+    let files = platform.files();
+    let path = config.path.clone();
     let open_store = move || {
         reject_orphaned_journal(&files, &path)?;
         files.open_store(&path, config.cache_bytes).map_err(OpenError::from)
@@ -140,7 +143,8 @@ pub async fn open_on<B: Backend>(
     };
     let (mut log, server) = runtime.run_blocking(open_log).await?;
     log.founding.has_unique_index = has_unique_index;
-    let (group, backups) = (log.group(), server.store.clone());
+    let group = log.group();
+    let backups = server.store.clone();
     let leases = platform.draw_keys(config.leases);
     let backend = wrap(Box::new(backend), StoreInfo { has_log: log.was_saved() });
 

@@ -157,7 +157,8 @@ struct Leaving<'a> {
 
 impl<'a> Leaving<'a> {
     fn new(store: RedbBackend, journal: &'a dyn JournalFile) -> Self {
-        let (database, applies_host_commands) = (store.database(), store.has_host_tables());
+        let database = store.database();
+        let applies_host_commands = store.has_host_tables();
         let leases = Box::new(store.synced_by_host());
         Self { database, leases, journal, applies_host_commands, is_restored: false }
     }
@@ -258,7 +259,8 @@ impl Recovery {
 
     /// Applies the log, advances the index and deletes the log. The last step makes all of it durable.
     fn detach(&self, mut store: Leaving<'_>) -> Result<Salvaged, LogError> {
-        let (parent, mut damage) = (last_group(&store.database)?, None);
+        let parent = last_group(&store.database)?;
+        let mut damage = None;
         let mut on_damage = |error| {
             let (RaftError::Journal { file, why }, true) = (&error, self.salvages) else {
                 return Err(error);
@@ -285,7 +287,8 @@ impl Recovery {
             damage = Some(format!("{} is left from an interrupted recovery", store.journal));
         }
         let stored = store.leases.load()?;
-        let (kept, index) = (stored.applied, stored.applied.max(self.min_index));
+        let kept = stored.applied;
+        let index = stored.applied.max(self.min_index);
         advance(&mut *store.leases, &stored, index)?;
         let backup = store.is_restored.then(|| hash(&(kept, stored.digest)));
         disk::delete(
@@ -311,7 +314,8 @@ pub(crate) fn claim_unique_index(
     store: &mut RedbBackend,
     settings: &Settings,
 ) -> Result<bool, LogError> {
-    let (database, founders) = (store.database(), settings.founders.len() as u64);
+    let database = store.database();
+    let founders = settings.founders.len() as u64;
     let is_founding = founders > 1 && disk::saved_stores(&database)?.is_none();
     let Some(origin) = Origin::load(&database)?.filter(|it| is_founding && it.backup.is_some())
     else {

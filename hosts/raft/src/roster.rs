@@ -114,7 +114,10 @@ mod tests {
 
     #[test]
     fn replacement_ids_are_not_reused() {
-        let (member, committed, members, retired) = (MemberId(1), LogIndex(9), vec![], vec![]);
+        let member = MemberId(1);
+        let committed = LogIndex(9);
+        let members = vec![];
+        let retired = vec![];
         let mut roster =
             Roster { member, leader: None, committed, members, retired, stores: Vec::new() };
         let first = roster.replacement_id("a:1");

@@ -16,14 +16,16 @@ pub(crate) fn fill(path: &Path, leases: u64) -> Outcome {
     let mut lessor = Lessor::new(&Config::default());
     let mut changes = Vec::new();
     for number in 1..=leases {
-        let (id, ttl) = (id(number), Ttl::from_secs(3600));
+        let id = id(number);
+        let ttl = Ttl::from_secs(3600);
         lessor.apply(Instant::ZERO, Command::Grant { id, ttl })?;
         while let Some(Effect::Write(write)) = lessor.poll_effect() {
             changes.push(Change::Write(write));
         }
     }
     let digest = lessor.digest();
-    let (after, applied) = (LogIndex(0), LogIndex(leases));
+    let after = LogIndex(0);
+    let applied = LogIndex(leases);
     Ok(backend.commit(Transaction { after, applied, digest, reset: false, changes })?)
 }
 

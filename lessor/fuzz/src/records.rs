@@ -55,7 +55,8 @@ impl Decoder {
 pub(crate) fn recover(snapshot: &Snapshot, canary: Canary) {
     let mut lessor = Lessor::new(&Config::default());
     lessor.promote(Instant::ZERO, std::time::Duration::ZERO);
-    let (id, items) = (LeaseId::new(7).expect("the ID is not 0"), vec![Item::from("a")]);
+    let id = LeaseId::new(7).expect("the ID is not 0");
+    let items = vec![Item::from("a")];
     for command in [Command::Grant { id, ttl: Ttl::MIN }, Command::Attach { id, items }] {
         lessor.apply(Instant::ZERO, command).expect("the lessor is new");
     }

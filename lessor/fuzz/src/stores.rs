@@ -67,7 +67,8 @@ impl Original {
 
 /// Commits arbitrary transactions to every backend. A digest of 0 is replaced by the valid one.
 pub(crate) fn compare_backends(transactions: Vec<Transaction>, canary: Canary) {
-    let (mut memory, disk) = (MemoryBackend::new(), FaultyDisk::new());
+    let mut memory = MemoryBackend::new();
+    let disk = FaultyDisk::new();
     let mut journal = journal_on(&disk);
     journal.load().expect("the disk is empty");
     let mut redb = RedbBackend::with_storage(InMemoryBackend::new()).expect("it is empty");
@@ -206,7 +207,8 @@ fn check_accepted(backend: &mut impl Backend, history: &[Stored], canary: Canary
     assert!(known, "not a state committed since {}: {stored:?}", history[0].applied);
     let mut lessor = Lessor::new(&Config::default());
     lessor.recover(Instant::ZERO, &stored.snapshot).expect("it was valid once");
-    let (id, ttl) = (LeaseId::new(99).expect("the ID is not 0"), Ttl::from_secs(9));
+    let id = LeaseId::new(99).expect("the ID is not 0");
+    let ttl = Ttl::from_secs(9);
     let transaction = transaction(&mut lessor, stored.applied, Command::Grant { id, ttl });
     stored = Stored {
         applied: transaction.applied,
@@ -270,7 +272,8 @@ fn transaction(lessor: &mut Lessor, after: LogIndex, command: Command) -> Transa
             Effect::Host(_) => unreachable!("there is no such command"),
         }
     }
-    let (applied, digest) = (after.next(), lessor.digest());
+    let applied = after.next();
+    let digest = lessor.digest();
     Transaction { after, applied, digest, reset: false, changes }
 }
 
@@ -304,7 +307,8 @@ fn journal_on(disk: &FaultyDisk) -> JournalBackend {
 }
 
 fn disk_with(bytes: &[u8]) -> FaultyDisk {
-    let (disk, failed) = (FaultyDisk::new(), "the disk is fine");
+    let disk = FaultyDisk::new();
+    let failed = "the disk is fine";
     let mount = disk.mount();
     mount.set_len(bytes.len() as u64).expect(failed);
     mount.write(0, bytes).expect(failed);

@@ -170,7 +170,8 @@ mod tests {
 
     #[test]
     fn sizes_are_compared_separately() {
-        let (mut baseline, mut found) = (Figures::default(), Figures::default());
+        let mut baseline = Figures::default();
+        let mut found = Figures::default();
         for (leases, from, to) in [(1_000, 100.0, 100.0), (100_000, 200.0, 300.0)] {
             baseline.add("renew", leases, from);
             found.add("renew", leases, to);

@@ -85,7 +85,8 @@ fn checkpoint(leases: u64, count: &mut dyn Count) {
     let mut lessor = Lessor::new(&any_rate());
     lessor.recover(NOW, &snapshot_of(leases, |_| Ttl::from_secs(600))).expect("it is sound");
     lessor.promote(NOW, Duration::ZERO);
-    let (mut now, mut done) = (NOW, 0);
+    let mut now = NOW;
+    let mut done = 0;
     count.measure("checkpoint", leases, &mut || {
         while done < leases {
             now = now.max(lessor.poll_timeout().expect("more are due"));
@@ -123,7 +124,8 @@ fn attach_and_detach(lessor: &mut Lessor, leases: u64, count: &mut dyn Count) {
     };
     let attach = commands(|id, items| Command::Attach { id, items });
     let detach = commands(|id, items| Command::Detach { id, items });
-    let (operations, mut commands) = (attach.len() as u64, attach.into_iter().chain(detach));
+    let operations = attach.len() as u64;
+    let mut commands = attach.into_iter().chain(detach);
     count.measure("attach-and-detach", operations, &mut || {
         for command in commands.by_ref() {
             apply(lessor, NOW, command);
@@ -154,7 +156,8 @@ fn one_more_item(lessor: &mut Lessor, count: &mut dyn Count) {
 
 /// Revokes a lease with many items. The count is per item.
 fn revoke_with_items(lessor: &mut Lessor, count: &mut dyn Count) {
-    let (id, many) = (id(0), MANY as u64);
+    let id = id(0);
+    let many = MANY as u64;
     apply(lessor, NOW, Command::Attach { id, items: items_of(id, 0..many) });
     count.measure("revoke-items", many, &mut || apply(lessor, NOW, Command::Revoke { id }));
 }

@@ -48,7 +48,9 @@ impl Samples {
 
 fn parse(line: &str) -> Option<((String, u64, String), f64)> {
     let mut fields = line.split('\t');
-    let (operation, leases, peer) = (fields.next()?, fields.next()?.parse().ok()?, fields.next()?);
+    let operation = fields.next()?;
+    let leases = fields.next()?.parse().ok()?;
+    let peer = fields.next()?;
     let known = OPERATIONS.iter().any(|(name, _)| *name == operation)
         && [OURS, ETCD, ETCD_NO_STORE, ETCD_SAME_IDS, HEAP].contains(&peer);
     let value = fields.next()?.parse().ok()?;

@@ -54,7 +54,8 @@ impl Specification {
             let unapplied = std::mem::take(&mut self.unapplied);
             self.mid_command = false;
             self.serve();
-            (self.mid_command, self.unapplied) = (true, unapplied);
+            self.mid_command = true;
+            self.unapplied = unapplied;
         }
         self.serve();
         self.compare(outputs)?;
@@ -97,7 +98,8 @@ impl Specification {
         if self.required.applies {
             self.chunks = if self.mid_command { self.chunks + 1 } else { 1 };
         }
-        let (chunk, mut at_once) = (self.chunk_size(), 0);
+        let chunk = self.chunk_size();
+        let mut at_once = 0;
         for _ in 0..count {
             let entry = self.unapplied.pop_front().expect("counted");
             self.store.applied(&entry, &self.core);
@@ -141,7 +143,9 @@ impl Specification {
     fn compare<'a>(&mut self, outputs: impl Iterator<Item = &'a Output>) -> Result<(), Deviation> {
         let mut required = std::mem::take(&mut self.required);
         let mut proposals = Vec::new();
-        let (mut expired, mut campaigns, mut resigns) = (Vec::new(), 0, 0);
+        let mut expired = Vec::new();
+        let mut campaigns = 0;
+        let mut resigns = 0;
         let mut last_commit = None;
         for output in outputs {
             match output {
@@ -151,7 +155,8 @@ impl Specification {
                         && *answer == Err(RequestError::Unknown)
                     {
                         known.answer = answer.clone();
-                        (known.depends_on, known.may_depend_on) = (0, 0);
+                        known.depends_on = 0;
+                        known.may_depend_on = 0;
                     }
                     let known = self.decided.get(ticket);
                     if known.is_some_and(|known| known.answer == *answer) {
@@ -226,7 +231,8 @@ impl Specification {
             campaigns - self.queued.campaigns.min(campaigns),
             resigns - self.queued.resigns.min(resigns),
         );
-        (self.queued.campaigns, self.queued.resigns) = (campaigns, resigns);
+        self.queued.campaigns = campaigns;
+        self.queued.resigns = resigns;
         if roles != (required.campaigns, required.resigns) {
             let describe =
                 |(campaigns, resigns)| format!("{campaigns} campaigns and {resigns} resignations");
@@ -272,7 +278,8 @@ impl Specification {
         proposals: Vec<Proposal>,
     ) -> Result<(), Deviation> {
         let mut wanted = wanted.into_iter().peekable();
-        let (mut proposed, mut commands) = (Vec::new(), 0);
+        let mut proposed = Vec::new();
+        let mut commands = 0;
         for Proposal { term, sequence, command } in proposals {
             let deviates = |clause, expected| {
                 let actual = format!("the member proposed \"{command}\" in term {term}");
@@ -468,7 +475,8 @@ impl Specification {
                 }
                 if decided.depends_on > self.store.durable {
                     let actual = format!("{} before #{} was durable", actual(), decided.depends_on);
-                    let (request, expected) = (Some(&decided.request), "it after the commit");
+                    let request = Some(&decided.request);
+                    let expected = "it after the commit";
                     return Err(request_deviation(
                         Clause::Durable,
                         *ticket,

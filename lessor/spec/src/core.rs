@@ -78,7 +78,9 @@ impl Expected {
     /// Success without effects.
     #[must_use]
     pub fn nothing() -> Self {
-        let (answers, expired, proposals) = (BTreeMap::new(), Vec::new(), Vec::new());
+        let answers = BTreeMap::new();
+        let expired = Vec::new();
+        let proposals = Vec::new();
         Self { result: Ok(()), answers, expired, proposals, of_host: Vec::new() }
     }
 }
@@ -336,7 +338,8 @@ impl Core {
     fn demote(&mut self, expected: &mut Expected) {
         self.primary = false;
         for row in self.leases.values_mut() {
-            (row.again, row.checkpoint) = (None, None);
+            row.again = None;
+            row.checkpoint = None;
             row.in_flight.clear();
             for (ticket, _) in row.waiting.drain(..) {
                 expected.answers.insert(ticket, Err(Error::NotPrimary));

@@ -48,7 +48,8 @@ pub fn answer(answer: &Result<Response, RequestError>) -> String {
         Ok(Response::TimeToLive(None) | Response::Items(None)) => "no such lease".to_owned(),
         Ok(Response::TimeToLive(Some(found))) => {
             let left = millis(found.remaining.as_millis());
-            let (ttl, items) = (found.record.ttl, found.items);
+            let ttl = found.record.ttl;
+            let items = found.items;
             format!("{left} of {ttl} left, {items} items")
         }
         Ok(Response::Items(Some(items))) => keys(items).to_string(),

@@ -158,7 +158,8 @@ impl Specification {
             let mut task = self.tasks.remove(position);
             match task.work.clone() {
                 Work::Revoke(leases) => {
-                    let (now, mut left) = (self.core.now, false);
+                    let now = self.core.now;
+                    let mut left = false;
                     for id in leases {
                         let is_due = self
                             .core

@@ -258,7 +258,8 @@ impl Specification {
                     if matches!(decided.answer, Ok(Response::Host { index, .. }) if index.0 > self.store.handed)
                     {
                         decided.answer = Err(RequestError::Unknown);
-                        (decided.depends_on, decided.may_depend_on) = (0, 0);
+                        decided.depends_on = 0;
+                        decided.may_depend_on = 0;
                     }
                 }
             }
@@ -449,7 +450,8 @@ impl Specification {
             if decided.depends_on > self.store.durable {
                 // It waits for the disk.
                 decided.answer = Err(RequestError::Unknown);
-                (decided.depends_on, decided.may_depend_on) = (0, 0);
+                decided.depends_on = 0;
+                decided.may_depend_on = 0;
             } else {
                 // It may be queued already, and only not yet polled.
                 decided.or_unknown = decided.may_depend_on > self.store.durable;
@@ -529,7 +531,8 @@ impl Specification {
         let depends_on = of_log.unwrap_or(0);
         let partial = of_log.filter(|_| self.mid_command).map_or(0, |_| self.applied + 1);
         let may_depend_on = depends_on.max(partial);
-        let (request, until) = (request.clone(), task.until);
+        let request = request.clone();
+        let until = task.until;
         Decided { answer, depends_on, may_depend_on, or_unknown: false, until, request }
     }
 }

@@ -190,7 +190,8 @@ impl Store {
         self.handed = applied.0;
         let records = self.log.leases.iter().map(|(id, row)| row.record(*id));
         if !self.leases.values().copied().eq(records) || self.items != self.log.items {
-            let (found, state) = (self.state(), self.log.snapshot());
+            let found = self.state();
+            let state = self.log.snapshot();
             return deviates(
                 format!("{} at {applied}", count(&state)),
                 format!("a state with {}, {}", count(&found), difference(&state, &found)),

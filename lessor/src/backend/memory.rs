@@ -46,7 +46,8 @@ impl Backend for MemoryBackend {
 
     fn commit(&mut self, transaction: Transaction) -> Result<(), BackendError> {
         if transaction.after != self.applied {
-            let (after, stored) = (transaction.after, self.applied);
+            let after = transaction.after;
+            let stored = self.applied;
             return Err(BackendError::OutOfOrder { after, stored });
         }
         if transaction.reset {

@@ -485,7 +485,8 @@ impl Backend for RedbBackend {
     fn commit(&mut self, transaction: Transaction) -> Result<(), BackendError> {
         self.check_poisoned("write")?;
         if transaction.after != self.applied {
-            let (after, stored) = (transaction.after, self.applied);
+            let after = transaction.after;
+            let stored = self.applied;
             return Err(BackendError::OutOfOrder { after, stored });
         }
         self.stored = None;

@@ -56,7 +56,8 @@ pub(super) struct Attempt {
 
 impl Attempt {
     pub(super) fn start(lease: &Arc<SessionLease>, queue: &Queue, mode: Mode) -> Started {
-        let ((grant, token), (release, released)) = (oneshot::channel(), oneshot::channel());
+        let (grant, token) = oneshot::channel();
+        let (release, released) = oneshot::channel();
         let ended = Latch::default();
         let mut attempt = Self {
             lease: lease.clone(),
@@ -84,7 +85,8 @@ impl Attempt {
         let arrival = self.queue.arrival(&self.lease.attempt_id());
         let token = self.claim(&arrival).await?;
         self.lease.handle.executor().report(Milestone::Queued);
-        let (lease, ended) = (self.lease.clone(), self.ended.clone());
+        let lease = self.lease.clone();
+        let ended = self.ended.clone();
         if !matches!(mode, Mode::Campaign(_)) {
             let (is_alone, is_held) = ended.or(self.inspect(&arrival, token)).await?;
             if is_held && matches!(mode, Mode::TryLock) {
@@ -132,7 +134,8 @@ impl Attempt {
     }
 
     async fn wait_for_turn(&mut self, token: LogIndex, mode: &Mode) -> Result<(), Error> {
-        let (arrivals, tickets) = (self.queue.arrivals(), self.queue.tickets_before(token));
+        let arrivals = self.queue.arrivals();
+        let tickets = self.queue.tickets_before(token);
         if let Mode::TryLock = mode {
             let executor = self.lease.handle.executor().clone();
             executor.timeout(TIE_TIMEOUT, self.drain(arrivals)).await.ok_or(Error::LockLost)??;
@@ -204,7 +207,8 @@ impl Attempt {
     /// A delayed copy of a claim would block the queue. Removes such items for as long as the session lasts.
     fn sweep(&mut self) {
         for item in self.in_doubt.extract_if(.., |item| !self.items.contains(item)) {
-            let (lease, index) = (self.lease.clone(), self.index);
+            let lease = self.lease.clone();
+            let index = self.index;
             self.lease.executor.spawn(async move {
                 while let Err(error) =
                     lease.ended.or(keep_detached(&lease, item.clone(), index)).await

@@ -78,7 +78,8 @@ impl Election {
         let mut observation = self.observe().await?;
         let Some(leader) = observation.recv().await? else { return Ok(None) };
         // Without a ticket it has resigned.
-        let (lease, ticket) = (&self.session.lease, Scope::Item(self.queue.ticket(leader.token)));
+        let lease = &self.session.lease;
+        let ticket = Scope::Item(self.queue.ticket(leader.token));
         let watch = lease.handle.watch_from(ticket, observation.watch.index());
         let mut watch = lease.ended.or(async { Ok(watch.await?) }).await?;
         Ok(watch.take_holders().pop().map(|_| leader))
@@ -90,7 +91,8 @@ impl Election {
     ///
     /// If the session or the engine ends.
     pub async fn observe(&self) -> Result<Observation, Error> {
-        let (lease, scope) = (&self.session.lease, Scope::Prefix(self.queue.announcements()));
+        let lease = &self.session.lease;
+        let scope = Scope::Prefix(self.queue.announcements());
         let index = lease.detach(&[]).await?;
         let watch =
             lease.ended.or(async { Ok(lease.handle.watch_from(scope, index).await?) }).await?;

@@ -69,7 +69,8 @@ impl MutexGuard {
     ///
     /// Why the lock was lost. The future is dropped; requests that it has sent may still arrive.
     pub async fn run<T>(&self, work: impl Future<Output = T>) -> Result<T, Error> {
-        let (mut work, mut lost) = (pin!(work), pin!(self.lost()));
+        let mut work = pin!(work);
+        let mut lost = pin!(self.lost());
         poll_fn(|cx| {
             let is_valid = self.is_valid();
             let lost = lost.as_mut().poll(cx);

@@ -98,8 +98,8 @@ impl Bridge {
     /// Returns the log for the driver, and the two ends for the library.
     #[must_use]
     pub fn open() -> (BridgeLog, Self, mpsc::UnboundedReceiver<LogCall>) {
-        let ((calls, receiver), (sender, reports)) =
-            (mpsc::unbounded_channel(), mpsc::unbounded_channel());
+        let (calls, receiver) = mpsc::unbounded_channel();
+        let (sender, reports) = mpsc::unbounded_channel();
         let log = BridgeLog {
             calls,
             reports,
@@ -235,7 +235,8 @@ impl BridgeLog {
 
 impl Log for BridgeLog {
     fn start(&mut self, applied: LogIndex) -> Result<(), LogError> {
-        (self.delivered, self.applied) = (applied, applied);
+        self.delivered = applied;
+        self.applied = applied;
         Ok(())
     }
 

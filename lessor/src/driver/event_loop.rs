@@ -118,7 +118,8 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
         let load = move || (backend.load(), backend);
         let (stored, backend) = runtime.run_blocking(load).await;
         let stored = stored?;
-        let (digest, id_salt) = (stored.digest, config.id_salt.unwrap_or(stored.id_salt));
+        let digest = stored.digest;
+        let id_salt = config.id_salt.unwrap_or(stored.id_salt);
         let stored = StateAt::from(stored);
         let config = config.clone().with_id_salt(id_salt);
         let member = Member::new(&config, &stored)?;

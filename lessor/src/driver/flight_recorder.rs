@@ -197,7 +197,8 @@ impl FlightRecorder {
             let mut block = Vec::new();
             let ended = take(&mut self.queue.lock(), &mut block);
             if ended.is_some_and(|ended| !ring.has_written(ended, &block)) {
-                (self.ring, self.behind) = (None, true);
+                self.ring = None;
+                self.behind = true;
             }
             self.queue.hungry.store(true, Ordering::Relaxed);
         }

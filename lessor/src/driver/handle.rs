@@ -121,7 +121,8 @@ impl Handle {
         request: impl Into<RequestId>,
         ttl: impl Into<Ttl>,
     ) -> Result<Granted, CallError> {
-        let (request, ttl) = (request.into(), ttl.into());
+        let request = request.into();
+        let ttl = ttl.into();
         self.granted(Request::GrantOnce { request, ttl }).await
     }
 

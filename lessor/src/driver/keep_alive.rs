@@ -129,7 +129,8 @@ impl Handle {
         let (sender, task) = oneshot::channel();
         let last_error = RequestError::Unknown.into();
         let validity = Validity { deadline: ttl.after(asked), last_error, loss: None };
-        let (runtime, validity) = (Arc::new(runtime), Arc::new(Mutex::new(validity)));
+        let runtime = Arc::new(runtime);
+        let validity = Arc::new(Mutex::new(validity));
         let probe = Probe { clock: runtime.clone(), validity: validity.clone() };
         let guard = KeepAlive { probe, executor: self.executor().clone(), task };
         let mut link = GuardLink { validity: validity.clone(), sender };
@@ -239,7 +240,8 @@ impl<R: Runtime> Lessee<R> {
             if let Some(reason) = &validity.loss {
                 return reason.clone();
             }
-            (validity.deadline, validity.last_error) = (end, failure.clone());
+            validity.deadline = end;
+            validity.last_error = failure.clone();
         }
     }
 

@@ -139,13 +139,15 @@ impl LocalLog {
     fn lead(&mut self) {
         self.leads = true;
         self.term = Term(self.term.0 + 1);
-        let (term, barrier) = (self.term, self.index);
+        let term = self.term;
+        let barrier = self.index;
         self.events.push_back(LogEvent::Role(Role::Leader { term, barrier }));
     }
 
     fn append(&mut self, proposal: Option<Proposal>) {
         self.index = self.index.next();
-        let (index, term) = (self.index, self.term);
+        let index = self.index;
+        let term = self.term;
         self.entries.push(Entry { index, term, proposal });
     }
 

@@ -85,7 +85,8 @@ async fn run(
 ) -> Result<Handle, DriverError> {
     // Not the store's salt, which would repeat after a restore from backup.
     let config = config.with_drawn_keys();
-    let (runtime, log) = (TokioRuntime::new(), LocalLog::new());
+    let runtime = TokioRuntime::new();
+    let log = LocalLog::new();
     let (handle, driver) = Driver::open(&config, runtime, store, log).await?;
     // Handles report the driver's outcome.
     drop(tokio::spawn(prepare(driver).run()));

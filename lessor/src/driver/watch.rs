@@ -119,7 +119,8 @@ impl Subscription {
         min_index: LogIndex,
         capacity: usize,
     ) -> Result<Self, CallError> {
-        let (id, (sender, events)) = (handle.number(), mpsc::channel(capacity));
+        let id = handle.number();
+        let (sender, events) = mpsc::channel(capacity);
         // Created first, so that cancelling this call also unsubscribes.
         let mut this =
             Self { id, index: min_index, first: None, events, calls: handle.calls.downgrade() };

@@ -173,7 +173,8 @@ impl Lessor {
 
     /// Removes one chunk of a revoked lease's items. Returns whether none remain.
     fn delete_items(&mut self, slot: u32, deleted: &mut Vec<Item>) -> bool {
-        let (id, before) = (self.table.row(slot).id, deleted.len());
+        let id = self.table.row(slot).id;
+        let before = deleted.len();
         self.table.detach_first(slot, self.chunk_size, deleted);
         for item in &deleted[before..] {
             self.digest.remove_item(item, id);

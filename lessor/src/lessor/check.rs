@@ -131,10 +131,12 @@ mod tests {
             lessor.promote(Instant::ZERO, Duration::ZERO);
         }
         for id in [7, 8] {
-            let (id, ttl) = (LeaseId::new(id).unwrap(), Ttl::from_secs(10));
+            let id = LeaseId::new(id).unwrap();
+            let ttl = Ttl::from_secs(10);
             lessor.apply(Instant::ZERO, Command::Grant { id, ttl }).unwrap();
         }
-        let (id, items) = (LeaseId::new(7).unwrap(), alloc::vec![Item::from("a")]);
+        let id = LeaseId::new(7).unwrap();
+        let items = alloc::vec![Item::from("a")];
         lessor.apply(Instant::ZERO, Command::Attach { id, items }).unwrap();
         lessor
     }

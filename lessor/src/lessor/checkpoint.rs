@@ -98,7 +98,8 @@ impl Lessor {
     fn finish_renews(&mut self, slot: u32) {
         let now = self.now;
         let row = self.table.row_mut(slot);
-        let (ttl, expired) = (row.ttl, row.is_expired(now));
+        let ttl = row.ttl;
+        let expired = row.is_expired(now);
         let Some(renewing) = row.renewing_if_any() else { return };
         if !renewing.in_flight.reset_applied() || expired || renewing.waiting.is_empty() {
             return;

@@ -225,7 +225,8 @@ impl Lessor {
     /// The host must have applied every entry of earlier terms first.
     pub fn promote(&mut self, now: Instant, extend: Duration) {
         self.set_clock(now);
-        let (now, again) = (self.now, core::mem::replace(&mut self.primary, true));
+        let now = self.now;
+        let again = core::mem::replace(&mut self.primary, true);
         let start = now.saturating_add(extend);
         let mut kept = Vec::new();
         self.table.set_all_expiries(|slot, row| {
@@ -376,7 +377,8 @@ impl Lessor {
         }
         self.demote(now);
         self.partial = None;
-        (self.table, self.digest) = (table, digest);
+        self.table = table;
+        self.digest = digest;
         Ok(())
     }
 

@@ -70,7 +70,8 @@ mod tests {
             steps in vec((0_u64..30, 0_usize..10), 1..60),
         ) {
             let mut rate = RateLimit::new(limit, Duration::from_nanos(window));
-            let (mut now, mut left) = (0, Vec::new());
+            let mut now = 0;
+            let mut left = Vec::new();
             for (pass, wanted) in steps {
                 now += pass;
                 let in_window = |left: &[u64], at: u64| {

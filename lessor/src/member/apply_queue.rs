@@ -26,7 +26,8 @@ impl ApplyQueue {
         if entry.index <= self.received {
             return;
         }
-        let (index, last) = (entry.index, self.received);
+        let index = entry.index;
+        let last = self.received;
         assert!(index == last.next(), "gap in the log: entry {index} follows {last}");
         self.received = index;
         if self.partial.is_some() {

@@ -35,7 +35,8 @@ impl Leadership {
 
     pub(super) fn lead(&mut self, term: Term, barrier: LogIndex) {
         assert!(self.leading.is_none(), "the member must step down before it leads a new term");
-        (self.leader, self.leading) = (None, Some((term, barrier)));
+        self.leader = None;
+        self.leading = Some((term, barrier));
     }
 
     /// Returns whether the member was the leader.

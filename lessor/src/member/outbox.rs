@@ -62,7 +62,8 @@ impl Outbox {
     }
 
     pub(crate) fn push(&mut self, output: Output) {
-        let (after, deadline) = (LogIndex::default(), Instant::MAX);
+        let after = LogIndex::default();
+        let deadline = Instant::MAX;
         self.queue.push_back(Queued { output, after, deadline });
     }
 
@@ -293,7 +294,8 @@ mod tests {
     fn snapshot_makes_host_command_unknown() {
         let mut outbox = Outbox::new(LogIndex(0), 1_000);
         let commit = |after, applied, reset| {
-            let (after, applied) = (LogIndex(after), LogIndex(applied));
+            let after = LogIndex(after);
+            let applied = LogIndex(applied);
             Transaction { after, applied, digest: Digest::default(), reset, changes: Vec::new() }
         };
         let done = |index| Ok(Response::Host { index: LogIndex(index), reply: Vec::new() });

@@ -155,7 +155,8 @@ impl Writer {
         if self.outputs > 1 {
             self.end_outputs();
         }
-        let (since, short) = (self.since_last(now), self.last.short(input));
+        let since = self.since_last(now);
+        let short = self.last.short(input);
         let is_written =
             short.is_some_and(|(kind, step, rest)| self.write_short(kind, since, step, rest));
         if !is_written {
@@ -196,7 +197,8 @@ impl Writer {
     #[must_use]
     pub fn head(block: &[u8]) -> [u8; 8] {
         let length = u32::try_from(block.len()).expect("a block has less than 4 GiB");
-        let (mut head, checksum) = ([0; 8], Checksum::of(block));
+        let mut head = [0; 8];
+        let checksum = Checksum::of(block);
         head[..4].copy_from_slice(&length.to_le_bytes());
         head[4..].copy_from_slice(&checksum.to_le_bytes());
         head
@@ -293,13 +295,15 @@ impl<'a> Reader<'a> {
             return Some(Record::Outputs { count, checksum: u32::from_le_bytes(*checksum) });
         }
         let (rest, left) = left.split_first_chunk()?;
-        let (head, rest) = (u64::from_le_bytes(*head), u64::from_le_bytes(*rest));
+        let head = u64::from_le_bytes(*head);
+        let rest = u64::from_le_bytes(*rest);
         self.told = kind & AFTER_OUTPUT != 0 && !self.told;
         if self.told {
             let checksum = u32::try_from(head >> 40).ok()?;
             return Some(Record::Outputs { count: 1, checksum });
         }
-        let ((since, step), last) = (unpack(head), &mut self.last);
+        let (since, step) = unpack(head);
+        let last = &mut self.last;
         let input = match kind & !AFTER_OUTPUT {
             RENEW => {
                 last.ticket = last.ticket.wrapping_add(step);
@@ -421,7 +425,8 @@ impl Checksum {
         self.filled += 1;
         if self.filled == 8 {
             self.mix(self.word);
-            (self.word, self.filled) = (0, 0);
+            self.word = 0;
+            self.filled = 0;
         }
     }
 
@@ -467,7 +472,8 @@ impl Flavor for Bytes<'_> {
 
 /// The time and the step in the first half of a short record; both may be negative, modulo 2^64.
 fn unpack(head: u64) -> (u64, u64) {
-    let (since, step) = ((head << 32).cast_signed() >> 40, (head << 24).cast_signed() >> 56);
+    let since = (head << 32).cast_signed() >> 40;
+    let step = (head << 24).cast_signed() >> 56;
     (since.cast_unsigned(), step.cast_unsigned())
 }
 
@@ -526,7 +532,9 @@ mod tests {
     #[test]
     fn replay_matches_recording() {
         let (member, file) = recorded();
-        let (mut again, mut times, mut outputs) = (None, Vec::new(), 0);
+        let mut again = None;
+        let mut times = Vec::new();
+        let mut outputs = 0;
         for record in Reader::new(&file).unwrap() {
             match record {
                 Record::Start(start) => again = Some(start.member),

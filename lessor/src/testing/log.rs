@@ -319,7 +319,8 @@ impl LogChecker {
 
     fn handle_entry(&mut self, member: MemberId, entry: &Entry) -> Result<(), LogViolation> {
         let seen = self.members.entry(member).or_default();
-        let (applied, index) = (seen.applied, entry.index);
+        let applied = seen.applied;
+        let index = entry.index;
         if index > applied.next() {
             return Err(LogViolation::Gap { member, applied, index });
         }
@@ -334,7 +335,8 @@ impl LogChecker {
         self.check_barrier(entry)?;
         self.history.insert(index, entry.clone());
         let Some(Proposal { term, sequence, command }) = &entry.proposal else { return Ok(()) };
-        let (term, sequence) = (*term, *sequence);
+        let term = *term;
+        let sequence = *sequence;
         if term != entry.term || self.proposed.get(&(term, sequence)) != Some(command) {
             return Err(LogViolation::Foreign { index, term: entry.term });
         }

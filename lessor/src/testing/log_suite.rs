@@ -212,7 +212,8 @@ impl<'a, R: Runtime, L: Log> Run<'a, R, L> {
 
     /// Waits until a new proposal has reached every member, and returns the leader.
     async fn settle(&mut self) -> Result<(MemberId, Term), LogViolation> {
-        let (members, before) = (self.members(), self.checker.committed());
+        let members = self.members();
+        let before = self.checker.committed();
         for attempt in 0..ATTEMPTS {
             match self.leader() {
                 Some((leader, _)) => self.propose(leader),

@@ -312,13 +312,15 @@ unsafe fn write_address(
         match address.ip() {
             IpAddr::V4(ip) => {
                 let mut it: sockaddr_in = mem::zeroed();
-                (it.sin_family, it.sin_port) = (libc::AF_INET as _, address.port().to_be());
+                it.sin_family = libc::AF_INET as _;
+                it.sin_port = address.port().to_be();
                 it.sin_addr.s_addr = u32::from_ne_bytes(ip.octets());
                 write_value(it, to.cast(), length)
             }
             IpAddr::V6(ip) => {
                 let mut it: sockaddr_in6 = mem::zeroed();
-                (it.sin6_family, it.sin6_port) = (libc::AF_INET6 as _, address.port().to_be());
+                it.sin6_family = libc::AF_INET6 as _;
+                it.sin6_port = address.port().to_be();
                 it.sin6_addr.s6_addr = ip.octets();
                 write_value(it, to.cast(), length)
             }

@@ -19,7 +19,8 @@ pub(crate) fn socket_pair() -> io::Result<(UnixStream, UnixStream)> {
     // Linux doubles it.
     let size = (BUFFER_BYTES / 2) as c_int;
     for end in [&one, &other] {
-        let (fd, value) = (end.as_raw_fd(), (&raw const size).cast());
+        let fd = end.as_raw_fd();
+        let value = (&raw const size).cast();
         // SAFETY: the value has that length. The override forwards, since no process has this socket yet.
         if unsafe { libc::setsockopt(fd, libc::SOL_SOCKET, libc::SO_SNDBUF, value, 4) } < 0 {
             return Err(io::Error::last_os_error());

@@ -141,14 +141,18 @@ impl Bug {
 }
 
 fn hunks(diff: &str) -> Vec<Hunk> {
-    let (mut file, mut hunks) = (PathBuf::new(), Vec::<Hunk>::new());
-    let (mut inside, mut changed) = (false, false);
+    let mut file = PathBuf::new();
+    let mut hunks = Vec::<Hunk>::new();
+    let mut inside = false;
+    let mut changed = false;
     for line in diff.lines() {
         if let Some(name) = line.strip_prefix("+++ b/") {
-            (file, inside) = (name.into(), false);
+            file = name.into();
+            inside = false;
         } else if line.starts_with("@@ ") {
             hunks.push(Hunk { file: file.clone(), lines: Vec::new(), before: 0 });
-            (inside, changed) = (true, false);
+            inside = true;
+            changed = false;
         } else if line.starts_with("diff --git ") {
             inside = false;
         } else if let (true, Some(hunk)) = (inside, hunks.last_mut()) {
@@ -203,7 +207,8 @@ impl Figures {
     /// to 1.
     #[must_use]
     pub fn interval(&self) -> (f64, f64) {
-        let (n, z) = (self.seeds.max(1) as f64, Z);
+        let n = self.seeds.max(1) as f64;
+        let z = Z;
         let p = self.hits as f64 / n;
         let scale = 1.0 / (1.0 + z * z / n);
         let centre = (p + z * z / (2.0 * n)) * scale;

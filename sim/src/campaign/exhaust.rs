@@ -76,7 +76,8 @@ fn search(
     let mut level = vec![Vec::new()];
     for length in 1..=steps {
         let is_last = length == steps;
-        let (mut tried, mut next) = (0, Vec::new());
+        let mut tried = 0;
+        let mut next = Vec::new();
         // In chunks, to bound the memory of unprocessed results.
         for part in level.chunks(CHUNK) {
             let tries = pool::map(jobs, part, interrupted, |_, path: &Vec<GroupStep>| {

@@ -113,7 +113,8 @@ fn change(scenario: &mut Script, other: &Script, draw: &mut impl FnMut(usize) ->
         }
         _ => {
             scenario.config.all = other.config.all.clone();
-            (scenario.log, scenario.disks) = (other.log, other.disks);
+            scenario.log = other.log;
+            scenario.disks = other.disks;
         }
     }
 }

@@ -58,7 +58,8 @@ fn work() -> Done {
 
 /// Creates and opens a store, and replaces its file while it is open.
 fn check_store(directory: &Path) -> Done {
-    let (path, copy) = (directory.join("leases.redb"), directory.join("copy"));
+    let path = directory.join("leases.redb");
+    let copy = directory.join("copy");
     let [first, second] = [1, 2].map(|id| LeaseId::new(id).expect("it is not zero"));
     let refused = RedbBackend::open(directory.join("none/leases.redb")).map(drop);
     let says = |error: BackendError| error.to_string().contains("create it first");

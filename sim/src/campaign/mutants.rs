@@ -34,7 +34,8 @@ pub fn patches(list: &str, most: usize) -> Result<Vec<(String, String)>, String>
 
 /// Like [`patches`], but draws them at random, and numbers them in that order.
 pub(crate) fn sample(list: &str, most: usize, seed: u64) -> Result<Vec<(String, String)>, String> {
-    let (mut mutants, mut draw) = (parse(list)?, Draw::stream(seed, "mutants"));
+    let mut mutants = parse(list)?;
+    let mut draw = Draw::stream(seed, "mutants");
     let next = |number| {
         let left = u32::try_from(mutants.len()).ok().filter(|left| *left > 0)?;
         Some(mutants.swap_remove(draw.below(left) as usize).patch(number, false))
@@ -57,7 +58,8 @@ impl Mutant {
         // The `+++` line describes the mutation.
         let what = diff.lines().find_map(|line| line.strip_prefix("+++ ")).unwrap_or(function);
         let name = format!("{number:04}-{site}.patch");
-        let (title, origin) = (what.to_owned(), "cargo-mutants".to_owned());
+        let title = what.to_owned();
+        let origin = "cargo-mutants".to_owned();
         let head = Head {
             title,
             origin,

@@ -236,7 +236,8 @@ pub fn fuzz(
             || plan.until_stable.is_some_and(|runs| corpus().idle() >= runs)
             || too_many()
     };
-    let (campaign, shard) = (plan.campaign(), plan.shard.0);
+    let campaign = plan.campaign();
+    let shard = plan.shard.0;
     pool::each(plan.jobs, |number| {
         let Some(seed) = campaign.seed(shard, number).filter(|_| !enough()) else { return false };
         begun(seed);
@@ -270,7 +271,9 @@ pub fn fuzz(
     let mut tally = tally.into_inner().unwrap_or_else(PoisonError::into_inner);
     tally.seeds.sort_by_key(|outcome| outcome.seed);
     tally.schema = SCHEMA;
-    (tally.campaign, tally.shards, tally.ended) = (campaign, vec![shard], ended);
+    tally.campaign = campaign;
+    tally.shards = vec![shard];
+    tally.ended = ended;
     tally.wall_ms = u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX);
     tally
 }
@@ -462,7 +465,8 @@ impl Tally {
             .take(MAX_LISTED)
             .collect();
         if missing.is_empty() {
-            (self.campaign.of, self.shards) = (1, vec![1]);
+            self.campaign.of = 1;
+            self.shards = vec![1];
         }
         missing
     }
@@ -585,7 +589,8 @@ mod tests {
         let mut one = shard(2, [outcome(1, ""), outcome(3, "S2")]);
         let mut other = shard(1, [outcome(0, ""), outcome(2, "S2")]);
         assert_eq!((one.missing(), other.missing()), (vec![1], vec![2]));
-        let (first, second) = (one.clone(), other.clone());
+        let first = one.clone();
+        let second = other.clone();
         one.merge(second).expect("no seed is in both");
         other.merge(first).expect("no seed is in both");
         assert_eq!(one, other);

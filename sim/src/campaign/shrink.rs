@@ -54,7 +54,8 @@ pub fn shrink(
     budget: &Budget,
     progress: impl Fn(&Scenario),
 ) -> Shrunk {
-    let (scenario, progress) = (&Script::from(scenario), |best: &Script| progress(&best.into()));
+    let scenario = &Script::from(scenario);
+    let progress = |best: &Script| progress(&best.into());
     let replay = |candidate: &Script, give_up: &Arc<AtomicBool>| {
         let options = Options { give_up: Some(give_up.clone()), ..Options::default() };
         testbed.replay_for_verdict(candidate, &options)
@@ -116,7 +117,8 @@ impl<'a> Search<'a> {
         fails: Fails<'a>,
         progress: &'a dyn Fn(&Script),
     ) -> Self {
-        let (best, must_round_trip) = (scenario.clone(), scenario.round_trips());
+        let best = scenario.clone();
+        let must_round_trip = scenario.round_trips();
         Self { best, fails, progress, jobs, over: over.clone(), tried: 0, must_round_trip }
     }
 
@@ -197,7 +199,8 @@ impl<'a> Search<'a> {
             Script { seed, ..candidate.clone() }
         };
         let found = AtomicU64::new(u64::MAX);
-        let (fails, over) = (&self.fails, &self.over);
+        let fails = &self.fails;
+        let over = &self.over;
         pool::each(self.jobs, |seed| {
             let more = seed < SEEDS.min(found.load(Ordering::Relaxed));
             if !more || over.load(Ordering::Relaxed) {
@@ -314,7 +317,8 @@ fn herds(scenario: &Script) -> Vec<Script> {
         };
         // Any of them may be the one that matters.
         let leases = scenario.herds[position].leases;
-        let (half, quarter) = (leases / 2, leases / 4);
+        let half = leases / 2;
+        let quarter = leases / 4;
         for (from, to) in [
             (0, half),
             (half, leases),
@@ -579,7 +583,8 @@ fn settings(scenario: &Script) -> Vec<Script> {
     change(&|s| s.log = Delays { apply: DELAYS.apply, ..s.log });
     change(&|s| s.log = Delays { confirm: DELAYS.confirm, ..s.log });
     for (hostile, plain) in [(i64::MAX, 20), (i64::MIN, 21), (-1, 22), (1, 23)] {
-        let (hostile, plain) = (LeaseId::new(hostile), LeaseId::new(plain));
+        let hostile = LeaseId::new(hostile);
+        let plain = LeaseId::new(plain);
         change(&|s| {
             for step in &mut s.steps {
                 if let Instruction::Request { request, .. } = &mut step.action
@@ -801,7 +806,8 @@ mod tests {
 
     #[test]
     fn candidates_built_once_per_pass() {
-        let (over, built) = (Arc::default(), std::cell::Cell::new(0));
+        let over = Arc::default();
+        let built = std::cell::Cell::new(0);
         let mut search =
             Search::new(&Script::from(&generate(3)), Some(1), &over, &|_, _| false, &|_| {});
         let simpler = |scenario: &Script| {

@@ -58,7 +58,8 @@ pub fn why(
     done: impl Fn() + Sync,
 ) -> Vec<Moment> {
     let goal = fingerprint(first);
-    let (violation, unmet) = (first.violations.first(), first.unmet.first());
+    let violation = first.violations.first();
+    let unmet = first.unmet.first();
     let failed_at = first.failed_at();
     let at_the_end = failed_at >= scenario.duration;
     let until = Some(failed_at + BEHIND).filter(|_| !at_the_end);
@@ -83,9 +84,11 @@ pub fn why(
                 let failed = seeds.map(u64::from).take_while(|_| running()).filter(fails).count();
                 u32::try_from(failed).unwrap_or(FUTURES)
             };
-            let (mut futures, mut failed) = (FIRST, count(1..=FIRST));
+            let mut futures = FIRST;
+            let mut failed = count(1..=FIRST);
             if failed > 0 && failed < FIRST {
-                (futures, failed) = (FUTURES, failed + count(FIRST + 1..=FUTURES));
+                futures = FUTURES;
+                failed = failed + count(FIRST + 1..=FUTURES);
             }
             done();
             // Cancelled futures would count as passing.
@@ -192,7 +195,8 @@ mod tests {
         assert!(moments.len() <= MOMENTS && moments.is_sorted() && moments.last() == Some(&until));
         let mut short = scenario;
         short.steps.truncate(3);
-        let (few, steps) = (super::moments(&short, until), &short.steps);
+        let few = super::moments(&short, until);
+        let steps = &short.steps;
         assert!(
             few.len() > 30 && steps.iter().all(|step| few.contains(&step.at) || step.at >= until)
         );

@@ -148,7 +148,8 @@ fn table(bugs: &[Bug], measured: &Measured) -> String {
     let these = |is: &dyn Fn(&Figures) -> bool| measured.values().filter(|one| is(one)).count();
     let found = these(&Figures::is_found);
     let campaign = these(&|figures| figures.hits > 0);
-    let (all, missed) = (measured.len(), measured.len() - found);
+    let all = measured.len();
+    let missed = measured.len() - found;
     let _ = writeln!(
         text,
         "{}: {campaign} found by the campaign, {} by tests alone, {missed} missed",

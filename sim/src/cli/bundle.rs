@@ -175,7 +175,8 @@ pub(super) fn read(path: &Path) -> Result<(About, String), String> {
         file.take(MAX_BYTES).read_to_string(&mut text).map_err(|error| missing(&error))?;
         Ok::<_, String>(text)
     };
-    let (about, scenario) = (entry(ABOUT)?, entry(SCENARIO)?);
+    let about = entry(ABOUT)?;
+    let scenario = entry(SCENARIO)?;
     let about: About = serde_json::from_str(&about)
         .map_err(|error| wrong(format!("{ABOUT} is corrupt: {error}")))?;
     if about.schema != SCHEMA {
@@ -239,8 +240,8 @@ mod tests {
             let changed = SystemTime::UNIX_EPOCH + Duration::from_secs(changed);
             file.set_modified(changed).expect("the time can be set");
         };
-        let (program, source) =
-            (directory.path().join("program"), directory.path().join("of\\ it.rs"));
+        let program = directory.path().join("program");
+        let source = directory.path().join("of\\ it.rs");
         let sources = format!("{}: {}\n", program.display(), source.display());
         write("program", 20);
         assert!(!is_of(&program, &sources), "a source is gone");

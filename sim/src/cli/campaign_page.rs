@@ -54,7 +54,8 @@ pub(super) fn campaign_page(tool: &Tool, tally: &Tally, path: &Path) -> String {
 }
 
 fn failures(page: &mut String, tool: &Tool, tally: &Tally, path: &Path) {
-    let (called, failures) = (&tool.called, tally.failures());
+    let called = &tool.called;
+    let failures = tally.failures();
     if failures.is_empty() {
         return;
     }
@@ -92,14 +93,16 @@ fn failures(page: &mut String, tool: &Tool, tally: &Tally, path: &Path) {
 
 /// Plots the number of marks reached against the number of seeds.
 fn growth(page: &mut String, tally: &Tally) {
-    let (seeds, marks) = (tally.seeds.len().max(1), tally.marks.len().max(1));
+    let seeds = tally.seeds.len().max(1);
+    let marks = tally.marks.len().max(1);
     let position = |seed: &u64| tally.seeds.partition_point(|outcome| outcome.seed < *seed) + 1;
     let mut first: Vec<usize> = tally.first_reached.values().map(position).collect();
     first.sort_unstable();
     let mut points = String::from("0,100");
     for (reached, after) in first.iter().enumerate() {
         let x = after * 600 / seeds;
-        let (before, now) = (100 - reached * 100 / marks, 100 - (reached + 1) * 100 / marks);
+        let before = 100 - reached * 100 / marks;
+        let now = 100 - (reached + 1) * 100 / marks;
         let _ = write!(points, " {x},{before} {x},{now}");
     }
     let _ = write!(points, " 600,{}", 100 - first.len() * 100 / marks);

@@ -48,7 +48,8 @@ pub(crate) fn run(tool: &Tool, args: &DeterminismArgs) -> u8 {
         Ok(program) => program,
         Err(code) => return code,
     };
-    let (last, ways) = (args.start + (args.seeds - 1), 5 + args.against.len() as u64);
+    let last = args.start + (args.seeds - 1);
+    let ways = 5 + args.against.len() as u64;
     let interrupt = Interrupt::listen("stopping after the current seed");
     print_error(&format!("replaying seeds {} to {last}, each in {ways} ways", args.start));
     let work = Work {
@@ -76,7 +77,8 @@ pub(crate) fn run(tool: &Tool, args: &DeterminismArgs) -> u8 {
         }
         let verdict = if differ.is_empty() { Verdict::Clean } else { Verdict::Nondeterminism };
         failed |= verdict != Verdict::Clean;
-        let (equal, all) = (base.len().saturating_sub(differ.len()), base.len());
+        let equal = base.len().saturating_sub(differ.len());
+        let all = base.len();
         let all = count(all, "seed has", "seeds have");
         let _ = writeln!(text, "{}: {equal} of {all} the same trace {name}", painted(verdict));
         for line in differ.iter().take(3) {

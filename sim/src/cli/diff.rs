@@ -34,13 +34,15 @@ pub(crate) fn run(tool: &Tool, args: &DiffArgs) -> u8 {
             (Err(code), _) | (_, Err(code)) => return code,
         };
     print_error(&format!("replaying {} and {}", one.name, other.name));
-    let (first, second) = (tool.testbed.replay(&one).trace, tool.testbed.replay(&other).trace);
+    let first = tool.testbed.replay(&one).trace;
+    let second = tool.testbed.replay(&other).trace;
     if first.hash() == second.hash() {
         print(&format!("the same: hash {} over {} events\n", first.hash(), first.events()));
         return 0;
     }
     // They may diverge in events that are only counted or hashed, long before any shown line.
-    let (here, there) = (all(&tool.testbed, &one), all(&tool.testbed, &other));
+    let here = all(&tool.testbed, &one);
+    let there = all(&tool.testbed, &other);
     let mut text = String::new();
     let parted = here.iter().zip(&there).take_while(|(here, there)| here == there).count();
     for line in &here[parted.saturating_sub(args.context)..parted] {
@@ -48,7 +50,8 @@ pub(crate) fn run(tool: &Tool, args: &DiffArgs) -> u8 {
     }
     let (here, there) = describe(here.get(parted), there.get(parted));
     let _ = writeln!(text, "- {here}\n+ {there}");
-    let (one, other) = (args.one.display(), args.other.display());
+    let one = args.one.display();
+    let other = args.other.display();
     let _ = writeln!(text, "- is {one}, + is {other}; they differ after {parted} equal lines");
     print(&text);
     DIFFERENT

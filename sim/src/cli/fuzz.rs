@@ -141,7 +141,8 @@ fn plan(tool: &Tool, args: &FuzzArgs) -> Result<Plan, u8> {
         None if ends => None,
         None => Some(SEEDS.min((u64::MAX - args.start).saturating_add(1))),
     };
-    let (mut testbed, command) = (tool.testbed.clone(), tool.called.command.clone());
+    let mut testbed = tool.testbed.clone();
+    let command = tool.called.command.clone();
     testbed.on_hang = Some(Arc::new(move |scenario, at| exit_on_hang(&command, scenario, at)));
     Ok(Plan {
         start: args.start,
@@ -159,7 +160,8 @@ fn plan(tool: &Tool, args: &FuzzArgs) -> Result<Plan, u8> {
 
 /// Saves the scenario and ends the process, since nothing else ends the thread that hangs.
 fn exit_on_hang(command: &str, scenario: &Scenario, at: Duration) -> ! {
-    let (seed, secs) = (scenario.seed, HANG_TIMEOUT.as_secs());
+    let seed = scenario.seed;
+    let secs = HANG_TIMEOUT.as_secs();
     print_error(&format!(
         "{}: seed {seed}: {HANGS_AT} {}: no event for {secs} s of real time, so the campaign ends without a summary",
         painted(Verdict::Liveness),
@@ -291,7 +293,8 @@ fn summary(tool: &Tool, tally: &Tally) -> String {
         let seeds: Vec<_> = outcomes.iter().take(8).map(|o| o.seed.to_string()).collect();
         let first = outcomes[0];
         let verdict = Verdict::of_word(&first.verdict).unwrap_or(Verdict::Testbed);
-        let (all, seeds) = (count(outcomes.len(), "seed", "seeds"), seeds.join(", "));
+        let all = count(outcomes.len(), "seed", "seeds");
+        let seeds = seeds.join(", ");
         let _ =
             writeln!(text, "{}: {} in {all}: {seeds}", painted(verdict), tool.label(fingerprint));
         for finding in first.findings.iter().take(5) {
@@ -301,7 +304,8 @@ fn summary(tool: &Tool, tally: &Tally) -> String {
         let report = tool.testbed.replay_closely(&scenario);
         let events = tool.testbed.events(&scenario, &report);
         text.push_str(&evidence(&report, &events, "  | "));
-        let (command, name) = (&tool.called.command, name_of(&tool.called, first));
+        let command = &tool.called.command;
+        let name = name_of(&tool.called, first);
         let kept = format!("{FAILURES}/{fingerprint}/seed-{}", first.seed);
         let scenario = quote_path(format!("{kept}/{SCENARIO}"));
         let _ = writeln!(text, "  # timeline: {kept}/{TIMELINE}");
@@ -358,7 +362,8 @@ fn statistics(tally: &Tally) -> String {
         .collect();
     let _ = writeln!(text, "checks: {}", judged.join(", "));
     let inputs = |property: Property| tally.judged.get(property.id()).copied().unwrap_or(0);
-    let (specified, all) = (inputs(Property::SPEC), inputs(Property::S15).max(1));
+    let specified = inputs(Property::SPEC);
+    let all = inputs(Property::S15).max(1);
     let share = specified as f64 * 100.0 / all as f64;
     let _ = writeln!(
         text,
@@ -388,7 +393,8 @@ fn statistics(tally: &Tally) -> String {
 /// Describes which faults hit members in which situations, and which never did.
 fn describe_reach(tally: &Tally) -> String {
     let reached = |cell: &Cell| tally.reach.contains_key(&cell.to_string());
-    let (all, never) = (Cell::all().count(), Cell::all().filter(|cell| !reached(cell)));
+    let all = Cell::all().count();
+    let never = Cell::all().filter(|cell| !reached(cell));
     let never: Vec<_> = never.map(|cell| cell.to_string()).collect();
     let impossible = FaultKind::VARIANTS.len() * Situation::all().count() - all;
     let some = match &never[..] {

@@ -77,7 +77,8 @@ fn join(files: &[PathBuf]) -> Result<Tally, String> {
         })?;
     }
     let mut merged = merged.ok_or("no file is named")?;
-    let (all, missing) = (merged.campaign.of, merged.missing());
+    let all = merged.campaign.of;
+    let missing = merged.missing();
     if missing.is_empty() {
         return Ok(merged);
     }

@@ -27,10 +27,13 @@ pub(crate) struct Progress {
 impl Progress {
     /// Starts reporting how many items are done, out of `total` if that is known.
     pub(crate) fn begin(noun: &'static str, total: Option<u64>, interrupt: &Interrupt) -> Self {
-        let (bar, message) = (bar(noun, total), Arc::new(Mutex::new(String::new())));
+        let bar = bar(noun, total);
+        let message = Arc::new(Mutex::new(String::new()));
         let (over, is_over) = channel();
         let reporter = bar.is_hidden().then(|| {
-            let (bar, message, interrupt) = (bar.clone(), message.clone(), interrupt.clone());
+            let bar = bar.clone();
+            let message = message.clone();
+            let interrupt = interrupt.clone();
             std::thread::spawn(move || {
                 let start = Instant::now();
                 while is_over.recv_timeout(SILENCE) == Err(RecvTimeoutError::Timeout) {

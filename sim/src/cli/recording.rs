@@ -48,7 +48,8 @@ pub(super) fn run(args: &ReplayArgs) -> Result<u8, u8> {
         report.events = again.events;
     }
     drop(progress);
-    let (path, wall) = (args.what.clone(), start.elapsed());
+    let path = args.what.clone();
+    let wall = start.elapsed();
     Ok(targets.write(args, &Replayed { path, report, differs: None, wall }, &summary, ""))
 }
 

@@ -118,7 +118,9 @@ fn run_scenario(tool: &Tool, args: &ReplayArgs) -> Result<u8, u8> {
     }
     check_members(args, scenario.members)?;
     let targets = Targets::open(args)?;
-    let (name, members, secs) = (&scenario.name, scenario.members, scenario.duration.as_secs());
+    let name = &scenario.name;
+    let members = scenario.members;
+    let secs = scenario.duration.as_secs();
     print_error(&format!(
         "replaying {name}, seed {}: {members} members, {secs} virtual s",
         scenario.seed
@@ -221,7 +223,9 @@ impl Targets {
         detail.leases.extend(&args.lease);
         detail.members.extend(args.member.iter().copied().map(MemberId));
         if args.detail == DetailArg::Full {
-            let (name, events, most) = (&first.name, first.trace.events(), MAX_EVENTS);
+            let name = &first.name;
+            let events = first.trace.events();
+            let most = MAX_EVENTS;
             if events > most {
                 print_error(&format!(
                     "--detail full: {name} has {events} events, but at most {most} can be written; choose \

@@ -122,7 +122,8 @@ fn load_all(
     interrupt: &Interrupt,
 ) -> Result<Vec<(PathBuf, Scenario)>, u8> {
     let progress = Progress::begin("files read", Some(paths.len() as u64), interrupt);
-    let (mut scenarios, mut code) = (Vec::new(), 0);
+    let mut scenarios = Vec::new();
+    let mut code = 0;
     for path in paths {
         if interrupt.is_requested() {
             return Err(INTERRUPTED);
@@ -138,7 +139,8 @@ fn load_all(
 
 /// The message that is printed as soon as a scenario fails.
 fn failure_message(tool: &Tool, replayed: &Replayed) -> String {
-    let (name, verdict) = (&replayed.report.name, replayed.verdict().word());
+    let name = &replayed.report.name;
+    let verdict = replayed.verdict().word();
     let finding = replayed.findings().next().unwrap_or_default();
     format!("{verdict}: {name}: {finding}\n  reproduce with: {}", command(tool, replayed))
 }
@@ -178,7 +180,8 @@ fn summary(
     );
     let width = replayed.iter().map(|one| one.report.name.len()).max().unwrap_or_default();
     for one in replayed {
-        let (report, verdict) = (&one.report, one.verdict());
+        let report = &one.report;
+        let verdict = one.verdict();
         let _ = writeln!(
             text,
             "{}{:pad$} {:width$}  {:>6} s virtual {:>8} events  {}",
@@ -197,7 +200,8 @@ fn summary(
             let _ = writeln!(text, "  {finding}");
         }
         let path = tool.called.source(&one.path);
-        let (mut kept, mut picture) = (path.clone(), String::new());
+        let mut kept = path.clone();
+        let mut picture = String::new();
         if let Some((_, scenario)) = scenarios.iter().find(|(path, _)| *path == one.path) {
             let report = tool.testbed.replay_closely(scenario);
             let events = tool.testbed.events(scenario, &report);
@@ -208,7 +212,8 @@ fn summary(
                 picture = format!("  # timeline: {}\n", directory.join(TIMELINE).display());
             }
         }
-        let (again, steps) = (command(tool, one), next_steps(tool, &path, &kept));
+        let again = command(tool, one);
+        let steps = next_steps(tool, &path, &kept);
         let _ = write!(text, "{picture}{}{steps}", to_paste("reproduce it", &again));
     }
     let mut judgements = Judgements::default();

@@ -63,7 +63,8 @@ pub(crate) fn run(tool: &Tool, args: &ShrinkArgs) -> u8 {
     let first = Replayed::once(&tool.testbed, &args.what, &scenario);
     let goal = fingerprint(&first.report);
     if goal.is_empty() {
-        let (what, word) = (args.what.display(), first.verdict().word());
+        let what = args.what.display();
+        let word = first.verdict().word();
         drop(progress);
         print_error(&format!("{what}: the scenario is {word}, so there is no failure to shrink"));
         return BAD_INPUT;
@@ -111,7 +112,8 @@ fn finish(
         return crate::record::report::Verdict::Nondeterminism.code();
     }
     let finding = again.findings().next().unwrap_or_default();
-    let (from, to) = (size(scenario), size(&found));
+    let from = size(scenario);
+    let to = size(&found);
     found.story = format!(
         "Shrunk from {}, which violates {goal}, from {from} to {to}:\n{finding}",
         scenario.name
@@ -129,7 +131,8 @@ fn finish(
         (false, false) => "time ran out, so it may not be minimal: shrink the result again",
     };
     let members = count(found.members.into(), "member", "members");
-    let (command, output) = (&tool.called.command, quote_path(output));
+    let command = &tool.called.command;
+    let output = quote_path(output);
     print(&format!(
         "{}\n  {}\n{}  # timeline: {}\n{}{}\
          {}: {}: {from} → {to}, {members}, {} s; {} candidates, {how}\n",
@@ -154,8 +157,8 @@ fn size(scenario: &Scenario) -> String {
     match scenario.herds.len() {
         0 => steps,
         herds => {
-            let (herds, leases) =
-                (count(herds, "client group", "client groups"), count(leases, "lease", "leases"));
+            let herds = count(herds, "client group", "client groups");
+            let leases = count(leases, "lease", "leases");
             format!("{steps} and {herds} of {leases}")
         }
     }

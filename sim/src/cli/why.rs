@@ -65,7 +65,8 @@ pub(crate) fn run(tool: &Tool, args: &WhyArgs) -> u8 {
     let first = Replayed::once(&tool.testbed, &args.what, &scenario);
     let goal = fingerprint(&first.report);
     if goal.is_empty() {
-        let (what, word) = (args.what.display(), first.verdict().word());
+        let what = args.what.display();
+        let word = first.verdict().word();
         print_error(&format!("{what}: the scenario is {word}, so there is no failure to explain"));
         return BAD_INPUT;
     }

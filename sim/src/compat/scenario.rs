@@ -205,7 +205,8 @@ macro_rules! convert {
 
 impl From<&Script> for Scenario {
     fn from(script: &Script) -> Self {
-        let (mut scenario, keys) = (convert!(script), script.deployment.keys(script));
+        let mut scenario = convert!(script);
+        let keys = script.deployment.keys(script);
         if !script.has_implied_settings() {
             let keys = toml::Table::try_from(keys).expect("it is a struct");
             let at = script.steps.last().map_or(Duration::ZERO, |step| step.at);

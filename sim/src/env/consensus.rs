@@ -134,7 +134,9 @@ impl OwnLog {
         self.step_down(member);
         if let Role::Leader { term, barrier } = *role {
             self.leaders.insert(member, term);
-            let (leader, in_flight, survived) = (member, 0, 0);
+            let leader = member;
+            let in_flight = 0;
+            let survived = 0;
             self.notes.push(Note::Elected { leader, term, barrier, in_flight, survived });
         }
     }

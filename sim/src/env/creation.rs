@@ -166,9 +166,12 @@ fn race_with_rival(
     errors: &mut Vec<String>,
 ) {
     let mut next = || leases.next().expect("there are more ids");
-    let (lease, rival_lease, copies) = (next(), next(), random.next_u64().is_multiple_of(2));
+    let lease = next();
+    let rival_lease = next();
+    let copies = random.next_u64().is_multiple_of(2);
     let rival_ran = Arc::new(AtomicBool::new(false));
-    let (rival_directory, rival_flag) = (directory.clone(), rival_ran.clone());
+    let rival_directory = directory.clone();
+    let rival_flag = rival_ran.clone();
     let disk = directory.disk();
     let after = 1 + u32::try_from(random.next_u64() % 3).expect("it is below 3");
     disk.set_rival(after, move || {
@@ -268,7 +271,8 @@ fn open_invalid_file(directory: &Directory, random: &mut ChaCha8Rng) -> Option<S
         }
         2 => {
             // The offsets of redb's format version.
-            (content[64], content[192]) = (9, 9);
+            content[64] = 9;
+            content[192] = 9;
             ("lease store of format 9", None)
         }
         3 => {

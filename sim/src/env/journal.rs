@@ -81,7 +81,8 @@ impl Backend for JournalBackend {
         self.capacity = self.mount.len().map_err(|error| failed("read", error))?;
         let mut bytes = vec![0; usize::try_from(self.capacity).unwrap_or(usize::MAX)];
         self.mount.read(0, &mut bytes).map_err(|error| failed("read", error))?;
-        let (mut rest, mut store) = (&*bytes, MemoryBackend::new());
+        let mut rest = &*bytes;
+        let mut store = MemoryBackend::new();
         self.host = HostData::default();
         while let Some((transaction, remainder)) = decode_record(rest) {
             self.apply_to_host(&transaction);
@@ -99,14 +100,16 @@ impl Backend for JournalBackend {
                 end + position
             )));
         }
-        (self.end, self.torn) = (end as u64, written);
+        self.end = end as u64;
+        self.torn = written;
         let stored = store.load()?;
         self.applied = stored.applied;
         let mut lessor = Lessor::new(&Config::default());
         let recovered = lessor.recover(Instant::ZERO, &stored.snapshot);
         recovered.map_err(|error| damaged(error.to_string()))?;
         if stored.applied > LogIndex(0) && lessor.digest() != stored.digest {
-            let (computed, digest) = (lessor.digest(), stored.digest);
+            let computed = lessor.digest();
+            let digest = stored.digest;
             return Err(damaged(format!("the digest is {digest}, but the leases give {computed}")));
         }
         Ok(stored)
@@ -114,7 +117,8 @@ impl Backend for JournalBackend {
 
     fn commit(&mut self, transaction: Transaction) -> Result<(), BackendError> {
         if transaction.after != self.applied {
-            let (after, stored) = (transaction.after, self.applied);
+            let after = transaction.after;
+            let stored = self.applied;
             return Err(BackendError::OutOfOrder { after, stored });
         }
         let applied = transaction.applied;
@@ -138,7 +142,9 @@ impl Backend for JournalBackend {
         self.apply_to_host(&transaction);
         self.capacity =
             self.capacity.max((end + HEADER_BYTES as u64).next_multiple_of(GROWTH_BYTES));
-        (self.end, self.torn, self.applied) = (end, 0, applied);
+        self.end = end;
+        self.torn = 0;
+        self.applied = applied;
         Ok(())
     }
 
@@ -153,9 +159,11 @@ impl Backend for JournalBackend {
 
 /// The offset of the last valid record. Corruption in that record looks like a torn write.
 pub(crate) fn last_record_offset(file: &[u8]) -> usize {
-    let (mut rest, mut offset) = (file, 0);
+    let mut rest = file;
+    let mut offset = 0;
     while let Some((_, remainder)) = decode_record(rest) {
-        (rest, offset) = (remainder, file.len() - rest.len());
+        offset = file.len() - rest.len();
+        rest = remainder;
     }
     offset
 }
@@ -229,7 +237,8 @@ mod tests {
     /// A random sequence of transactions that grant, change and revoke leases with items.
     fn history(seed: u64, length: u64) -> Vec<Transaction> {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
-        let (mut model, mut transactions) = (MemoryBackend::new(), Vec::new());
+        let mut model = MemoryBackend::new();
+        let mut transactions = Vec::new();
         for index in 1..=length {
             let lease = id(1 + random.next_u64() % 6);
             let snapshot = model.load().expect("it is in memory").snapshot;
@@ -253,7 +262,8 @@ mod tests {
                     vec![Change::Write(Write::PutLease(record))]
                 }
             };
-            let (after, applied) = (LogIndex(index - 1), LogIndex(index));
+            let after = LogIndex(index - 1);
+            let applied = LogIndex(index);
             let digest = lessor::Digest::default();
             let mut next = Transaction { after, applied, digest, reset: false, changes };
             let mut probe = model.clone();
@@ -277,7 +287,8 @@ mod tests {
     #[test]
     fn journal_matches_redb() {
         for seed in 0..20 {
-            let (one, other) = (FaultyDisk::new(), FaultyDisk::new());
+            let one = FaultyDisk::new();
+            let other = FaultyDisk::new();
             let mut redb = RedbBackend::with_storage(other.mount()).expect("it is empty");
             let (mut journal, _) = open(&one);
             for transaction in history(seed, 40) {
@@ -295,7 +306,8 @@ mod tests {
         for seed in 0..60 {
             for operation in 1..=3 {
                 for unsynced in [Unsynced::Keep, Unsynced::Drop, Unsynced::Tear] {
-                    let (disk, transactions) = (FaultyDisk::new(), history(seed, 12));
+                    let disk = FaultyDisk::new();
+                    let transactions = history(seed, 12);
                     let (mut journal, _) = open(&disk);
                     for transaction in &transactions[..11] {
                         journal.commit(transaction.clone()).expect("the disk is fine");
@@ -315,7 +327,8 @@ mod tests {
 
     #[test]
     fn canary_bit_flip_in_journal() {
-        let (mut refused, mut intact) = (0, 0);
+        let mut refused = 0;
+        let mut intact = 0;
         for seed in 0..60 {
             let disk = FaultyDisk::new();
             let (mut journal, _) = open(&disk);
@@ -354,7 +367,9 @@ mod tests {
                 let grant = lessor::Command::Grant { id: id(number), ttl: Ttl::MAX };
                 lessor.apply(Instant::ZERO, grant).expect("the id is free");
             }
-            let (after, applied, digest) = (LogIndex(index), LogIndex(index + 1), lessor.digest());
+            let after = LogIndex(index);
+            let applied = LogIndex(index + 1);
+            let digest = lessor.digest();
             let changes = leases.map(put).collect();
             let transaction = Transaction { after, applied, digest, reset: false, changes };
             journal.commit(transaction).expect("the disk is fine");

@@ -277,7 +277,8 @@ mod tests {
         assert_eq!(client.whom(), Whom::Leader);
         let now = Duration::from_secs(1);
         let id = LeaseId::new(7).expect("it is not 0");
-        let (ttl, index) = (Ttl::from_secs(12), lessor::LogIndex(1));
+        let ttl = Ttl::from_secs(12);
+        let index = lessor::LogIndex(1);
         let granted = Ok(Response::Granted { id, ttl, index });
         let next = client.answered(now, now, Some((A, &granted)));
         assert_eq!((client.whom(), next.at), (Whom::Member(A), Some(now + 4 * now)));

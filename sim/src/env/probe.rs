@@ -88,7 +88,8 @@ impl Probe {
 
     /// Describes what the probe waits for; `None` once it is done.
     pub(crate) fn pending(&self) -> Option<String> {
-        let (member, item) = (self.member, self.item());
+        let member = self.member;
+        let item = self.item();
         Some(match (self.stage, self.request(), &self.failure) {
             (Stage::Done, ..) => return None,
             (_, None, _) => format!("a watch at member {member} to report the change of {item}"),
@@ -141,7 +142,8 @@ mod tests {
     #[test]
     fn probe_waits_for_watch() {
         let mut probe = Probe::new(ONE, false, true);
-        let (id, index) = (LeaseId::new(7).unwrap(), LogIndex(1));
+        let id = LeaseId::new(7).unwrap();
+        let index = LogIndex(1);
         probe.handle_response(&Ok(Response::Granted { id, ttl: Ttl::MAX, index }));
         while probe.request().is_some() {
             probe.handle_response(&Ok(Response::Applied { index }));

@@ -68,7 +68,8 @@ fn edit(
     change: impl FnOnce(&WriteTransaction) -> Result<(), redb::Error>,
 ) -> bool {
     // Edit a copy, since the disk itself may be full or have an armed fuse.
-    let (content, copy) = (disk.copy(), FaultyDisk::new());
+    let content = disk.copy();
+    let copy = FaultyDisk::new();
     copy.put_back(&content);
     let commit = || -> Result<bool, redb::Error> {
         let database = Builder::new().create_with_backend(copy.mount())?;

@@ -52,7 +52,8 @@ pub(crate) struct Load {
 
 impl Injector for Load {
     fn on_wake(&mut self, context: &mut Context) {
-        let (id, number) = (self.lease, self.sent % self.keys.max(1));
+        let id = self.lease;
+        let number = self.sent % self.keys.max(1);
         let key = format!("{id}/{number}/{}", "x".repeat(self.key_bytes.into()));
         let request = match self.sent {
             0 => Request::Grant { id: Some(id), ttl: Ttl::from_secs(30) },

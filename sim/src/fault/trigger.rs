@@ -266,7 +266,8 @@ impl State {
     }
 
     fn request(&self, related: Related) -> Request {
-        let (id, ttl) = (self.lease.or(LeaseId::new(7)).expect("it is not 0"), Ttl::from_secs(2));
+        let id = self.lease.or(LeaseId::new(7)).expect("it is not 0");
+        let ttl = Ttl::from_secs(2);
         let items =
             if self.items.is_empty() { vec!["a".into(), "b".into()] } else { self.items.clone() };
         match related {

@@ -96,7 +96,8 @@ pub(super) fn single_cut_offs(
 ) -> Vec<ScriptStep> {
     let count = draw.pick(&[0, 0, 1, 3]);
     let fault = |_| {
-        let (action, from) = (ClientAction::CutOff, Some(draw.member(members)));
+        let action = ClientAction::CutOff;
+        let from = Some(draw.member(members));
         let lasts = Span(draw.span_ms(100, longest_fault_ms(until)));
         let client = draw.chance(50).then(|| draw.pick(clients));
         let fault = ClientFault { from, ..ClientFault::new(action, lasts, client) };
@@ -113,8 +114,9 @@ pub(super) fn correlated(
     common: Option<ClientAction>,
 ) -> Vec<ScriptStep> {
     use ClientAction::{CutOff, Disconnect, Kill, Pause};
-    let (start, mut left, longest) =
-        (draw.moment(until), clients.to_vec(), longest_fault_ms(until));
+    let start = draw.moment(until);
+    let mut left = clients.to_vec();
+    let longest = longest_fault_ms(until);
     let count = left.len().min(draw.pick(&[2, 2, 3]));
     let fault = |_| {
         let client = draw.pick(&left);

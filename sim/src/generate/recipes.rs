@@ -17,13 +17,15 @@ pub(crate) fn recipe_steps(scenario: &Script, from: Duration) -> Vec<ScriptStep>
 /// A seed's operations from a given time until the faults end, in order.
 pub(crate) fn draw_recipes(scenario: &Script, from: Duration) -> Vec<(Duration, Recipe)> {
     let draw = &mut Draw::stream(scenario.seed, "recipe-operations");
-    let (until, mut all) = (scenario.recipes_end(), Vec::new());
+    let until = scenario.recipes_end();
+    let mut all = Vec::new();
     let lasting = Some(Span(until.saturating_sub(from)));
     // Requests lead a client to the leader. One that sends none keeps its watches at a follower.
     let (clients, watchers) = CLIENTS.split_at(CLIENTS.len() - usize::from(draw.chance(50)));
     for &client in watchers {
         for name in [None, watched(draw, Op::WatchPrefix)] {
-            let (op, client) = (Op::WatchPrefix, Some(client.to_owned()));
+            let op = Op::WatchPrefix;
+            let client = Some(client.to_owned());
             let recipe = Recipe { op, client, name, hold: lasting, ..Recipe::default() };
             all.push((from + draw.span_ms(1, 2_000), recipe));
         }
@@ -49,7 +51,8 @@ pub(crate) fn draw_recipes(scenario: &Script, from: Duration) -> Vec<(Duration, 
     let mut at = from + draw.span_ms(100, 500);
     while at < until && all.len() < MAX_OPERATIONS {
         // Calls race only if they come within a commit or two of each other.
-        let (is_election, spread) = (draw.chance(mix.elections), draw.pick(&[2, 20, 300]));
+        let is_election = draw.chance(mix.elections);
+        let spread = draw.pick(&[2, 20, 300]);
         let name = draw.weighted(&[(16, None), (1, Some("y")), (1, Some("x/ticket"))]);
         for _ in 0..=draw.below(4) {
             let offset = Duration::from_millis(draw.below(spread).into());
@@ -73,7 +76,8 @@ struct Mix {
 }
 
 fn operation(draw: &mut Draw, mix: &Mix, is_election: bool, name: Option<&str>) -> Recipe {
-    let (ends, elects) = (mix.ends_sessions, u32::from(is_election));
+    let ends = mix.ends_sessions;
+    let elects = u32::from(is_election);
     let op = draw.weighted(&[
         (36 * (1 - elects), Op::Lock),
         (18 * (1 - elects), Op::TryLock),

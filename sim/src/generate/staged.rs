@@ -11,7 +11,8 @@ use crate::scenario::{Instruction, Script, ScriptStep, Span};
 pub(crate) fn add_staged(scenario: &mut Script) {
     // Only `RedbBackend::with_storage` leaves the validation to the driver, and few seeds open their stores so.
     let edits = if scenario.deployment.custom_storage { 90 } else { 10 };
-    let (is_editable, has_peers) = (scenario.has_editable_stores(), scenario.members > 1);
+    let is_editable = scenario.has_editable_stores();
+    let has_peers = scenario.members > 1;
     let mut add = |stream, percent, what: fn(&mut Draw) -> Activity| {
         let draw = &mut Draw::stream(scenario.seed, stream);
         if !scenario.is_calm() && draw.chance(percent) {
@@ -23,7 +24,8 @@ pub(crate) fn add_staged(scenario: &mut Script) {
         Activity::Fault(Disruption::EditStore { edit: draw.pick(Edit::VARIANTS) })
     });
     add("inject/flap", if has_peers { 10 } else { 0 }, |draw| {
-        let (down, up) = (Span(draw.span_ms(100, 3_000)), Span(draw.span_ms(50, 2_000)));
+        let down = Span(draw.span_ms(100, 3_000));
+        let up = Span(draw.span_ms(50, 2_000));
         Activity::Fault(Disruption::Flap { down, up })
     });
     add("inject/retry", 5, |draw| {
@@ -40,6 +42,7 @@ pub(crate) fn place(
     action: impl FnOnce(MemberId, Option<Span>) -> Instruction,
 ) -> ScriptStep {
     let until = scenario.ending.as_ref().map_or(scenario.duration, |ending| ending.at);
-    let (at, member) = (draw.moment(until), draw.member(scenario.members));
+    let at = draw.moment(until);
+    let member = draw.member(scenario.members);
     step(at, action(member, Some(Span(draw.span_ms(2_000, 30_000)))))
 }

@@ -125,7 +125,8 @@ impl Focus<'_> {
         match subject {
             Subject::Checkpoints => {
                 self.scenario.config.all.checkpoint_interval = self.draw.span_ms(100, 400);
-                let (ttl, every) = (self.draw.span(2, 4), self.draw.span_ms(200, 600));
+                let ttl = self.draw.span(2, 4);
+                let every = self.draw.span_ms(200, 600);
                 self.herd(3, ttl, Some(every));
                 self.herd(3, Duration::from_millis(1_500), None);
             }
@@ -162,7 +163,8 @@ impl Focus<'_> {
             let at = self.draw.moment(self.until - ttl);
             self.add(at, to_leader(Request::Grant { id: Some(id), ttl: ttl.into() }));
             let timeout = self.draw.chance(50).then(|| self.draw.span_ms(20, 300));
-            let (request, early) = (Request::Renew { id }, self.draw.span_ms(0, 100));
+            let request = Request::Renew { id };
+            let early = self.draw.span_ms(0, 100);
             let renew = Instruction::Request {
                 request,
                 member: None,
@@ -180,15 +182,18 @@ impl Focus<'_> {
         self.scenario.config.all.subscriber_patience = self.draw.span_ms(100, 2_000);
         self.scenario.config.all.revoke_rate = lessor::Config::default().revoke_rate;
         for _ in 0..=self.draw.below(2) {
-            let (at, span) = (self.draw.moment(self.until / 4), Some(Span(self.draw.span(1, 4))));
+            let at = self.draw.moment(self.until / 4);
+            let span = Some(Span(self.draw.span(1, 4)));
             let then = self.draw.pick(&[Then::Read, Then::Read, Then::Leave]);
             for member in self.members() {
                 self.add(at, Instruction::Fault(Fault::Subscribe { member, span, then }));
             }
         }
-        let (ttl, over) = (self.draw.span_ms(300, 1_000), self.until * 3 / 4);
+        let ttl = self.draw.span_ms(300, 1_000);
+        let over = self.until * 3 / 4;
         let herd = self.herd(15, ttl, None);
-        (herd.leases, herd.over) = (herd.leases + 10, over);
+        herd.leases = herd.leases + 10;
+        herd.over = over;
         if self.draw.chance(60) {
             // Another timer fires while expiry is held back.
             self.scenario.config.all.checkpoint_interval = self.draw.span_ms(100, 400);
@@ -216,8 +221,10 @@ impl Focus<'_> {
         self.scenario.config.all.revoke_rate = rate(self.draw.pick(&[1, 3, 7]));
         let ttl = self.draw.span_ms(500, 1_000);
         let herd = self.herd(10, ttl, None);
-        (herd.leases, herd.start) = (herd.leases + 10, ttl);
-        let (at, span) = (2 * ttl + herd.over, Span(self.draw.span_ms(4_000, 7_000)));
+        herd.leases = herd.leases + 10;
+        herd.start = ttl;
+        let at = 2 * ttl + herd.over;
+        let span = Span(self.draw.span_ms(4_000, 7_000));
         for member in self.members() {
             self.add(at, Instruction::Fault(Fault::Pause { member, span }));
         }
@@ -228,8 +235,8 @@ impl Focus<'_> {
         self.scenario.store = PartName::REDB;
         for id in (7..10 + i64::from(self.draw.below(6))).filter_map(LeaseId::new) {
             let items = vec![Item::from(format!("{id}/a")), self.draw.pick(&["a", "b"]).into()];
-            let (mut at, ttl) =
-                (self.draw.moment(self.until), self.draw.span_ms(250, 20_000).into());
+            let mut at = self.draw.moment(self.until);
+            let ttl = self.draw.span_ms(250, 20_000).into();
             self.add(at, to_leader(Request::Grant { id: Some(id), ttl }));
             for request in [Request::Attach { id, items }, Request::Revoke { id }] {
                 at += self.draw.span_ms(100, 1_000);
@@ -245,7 +252,8 @@ impl Focus<'_> {
                 self.scenario.config.own.insert(member, config);
             }
         }
-        let (member, at) = (self.draw.member(self.scenario.members), self.draw.moment(self.until));
+        let member = self.draw.member(self.scenario.members);
+        let at = self.draw.moment(self.until);
         let count = self.draw.pick(&[4, 8, 16]);
         self.add(at, Activity::Admin(Procedure::ReopenAtFsyncs { count }).at(member, None));
     }
@@ -253,10 +261,12 @@ impl Focus<'_> {
     /// The cluster returns to one backup several times, while members pick IDs.
     fn restores(&mut self) {
         for _ in 0..20 {
-            let (at, ttl) = (self.draw.moment(self.until), self.draw.span(1, 20).into());
+            let at = self.draw.moment(self.until);
+            let ttl = self.draw.span(1, 20).into();
             self.add(at, to_leader(Request::Grant { id: None, ttl }));
         }
-        let (member, copied) = (self.draw.member(self.scenario.members), self.until / 4);
+        let member = self.draw.member(self.scenario.members);
+        let copied = self.until / 4;
         self.add(copied, Instruction::Fault(Fault::CopyDisk { member }));
         for _ in 0..2 + self.draw.below(2) {
             let at = copied + self.draw.moment(self.until - copied);

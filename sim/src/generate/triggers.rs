@@ -139,7 +139,8 @@ pub(super) fn aim_at(draw: &mut Draw, on: Window, limits: &Limits) -> Instructio
         [Fault::Crash(crash), Fault::Stop { member }, Fault::Abort { member, by_handle: false }];
     if spec.faults.is_empty() || draw.chance(60) {
         spec.faults = vec![draw.pick(&ends)];
-        (spec.gap, spec.restart_after) = (None, Some(Span(draw.span_ms(50, 1_500))));
+        spec.gap = None;
+        spec.restart_after = Some(Span(draw.span_ms(50, 1_500)));
     }
     if on == Window::Reconfiguration {
         // A change takes several such entries.
@@ -196,7 +197,8 @@ fn trigger(draw: &mut Draw, on: Window, limits: &Limits) -> TriggerSpec {
     let mut faults: Vec<_> = (0..count).filter_map(|_| fault(draw, limits)).collect();
     if !faults.is_empty() && draw.chance(15) {
         // A window inside the window.
-        let (member, span) = (MemberId(1), Span(draw.span_ms(100, 8_000)));
+        let member = MemberId(1);
+        let span = Span(draw.span_ms(100, 8_000));
         faults.insert(0, draw.pick(&[Fault::Stop { member }, Fault::Pause { member, span }]));
     }
     TriggerSpec {
@@ -215,7 +217,8 @@ fn trigger(draw: &mut Draw, on: Window, limits: &Limits) -> TriggerSpec {
 /// A member loses power inside a commit, and restarts once more later: a bad repair shows only at the next recovery.
 fn torn_commits(draw: &mut Draw, limits: &Limits) -> [ScriptStep; 2] {
     // A custom store may need as few as three operations per commit.
-    let (member, operations) = (draw.member(limits.members), draw.pick(&[3, 3, limits.operations]));
+    let member = draw.member(limits.members);
+    let operations = draw.pick(&[3, 3, limits.operations]);
     let crash = Crash {
         member,
         when: CrashWhen::DuringCommit,

@@ -95,7 +95,8 @@ impl Cluster {
     /// Ends all members and calls when the run is over. madsim never frees a waiting task, and each keeps the whole run
     /// alive: three megabytes per seed.
     pub(super) async fn kill_all(self) {
-        let (handle, time) = (madsim::runtime::Handle::current(), self.shared.time.clone());
+        let handle = madsim::runtime::Handle::current();
+        let time = self.shared.time.clone();
         lock(&self.calls).clear();
         self.nodes.values().for_each(|node| handle.kill(node.id()));
         self.clients.kill_all();
@@ -159,7 +160,8 @@ impl Cluster {
             }
             HostAction::Subscribe { member, step, leaves } => self.subscribe(member, step, leaves),
             HostAction::Watch { number, member, item } => {
-                let (shared, services) = (self.shared.clone(), self.services.clone());
+                let shared = self.shared.clone();
+                let services = self.services.clone();
                 madsim::task::spawn(super::audit::watch(shared, services, number, member, item));
             }
             HostAction::Pause(member) => {
@@ -192,7 +194,8 @@ impl Cluster {
                     }
                     Service::Own { .. } => service,
                 });
-                let (shared, calls) = (self.shared.clone(), self.calls.clone());
+                let shared = self.shared.clone();
+                let calls = self.calls.clone();
                 let (waiting, cancelled) = oneshot::channel::<()>();
                 lock(&self.calls).insert(call, waiting);
                 madsim::task::spawn(async move {
@@ -217,7 +220,8 @@ impl Cluster {
             HostAction::ChangeGroup { member, joins, after } => {
                 // At a member that is down, their timeouts would hold the change up.
                 self.mistakes.drain(..).for_each(|task| task.abort());
-                let (operator, turn) = (self.operator(), self.operator.clone());
+                let operator = self.operator();
+                let turn = self.operator.clone();
                 madsim::task::spawn(async move {
                     operator.shared.time.sleep(after).await;
                     // The removal of a member that has lost its log cannot wait, since it may block the others.
@@ -230,7 +234,8 @@ impl Cluster {
                 madsim::task::spawn(async move { operator.rebuild(member, how).await });
             }
             HostAction::MakeMistakes(member) => {
-                let (operator, turn) = (self.operator(), self.operator.clone());
+                let operator = self.operator();
+                let turn = self.operator.clone();
                 self.mistakes.push(madsim::task::spawn(async move {
                     if let Ok(_no_change_in_progress) = turn.try_lock() {
                         operator.make_mistakes(member).await;
@@ -273,7 +278,8 @@ impl Cluster {
         if !self.shared.world().scenario().forwards {
             return handle;
         }
-        let (shared, services) = (self.shared.clone(), self.services.clone());
+        let shared = self.shared.clone();
+        let services = self.services.clone();
         let rpc = lock(&shared.raft).get(&from).and_then(|process| process.forwarder.clone());
         let handle = handle.forwarding(Forwarder { shared, services, from, call, rpc });
         // Some callers keep a weak one until they need it.
@@ -287,7 +293,8 @@ impl Cluster {
     /// Keeps a lease alive until its guard loses it or is dropped. The guard runs on the client's clock.
     pub(super) fn keep_alive(&self, call: u64, member: MemberId, lease: LeaseId, client: usize) {
         let handle = self.handle(member).map(|handle| self.forwarding(handle, member, call));
-        let (shared, calls) = (self.shared.clone(), self.calls.clone());
+        let shared = self.shared.clone();
+        let calls = self.calls.clone();
         let (waiting, mut cancelled) = oneshot::channel::<()>();
         lock(&self.calls).insert(call, waiting);
         madsim::task::spawn(async move {
@@ -360,9 +367,12 @@ impl Cluster {
         let (to_events, events) = mpsc::unbounded_channel();
         let (to_inbox, inbox) = mpsc::unbounded_channel();
         self.logs.insert(member, (to_events, to_inbox));
-        let (shared, services) = (self.shared.clone(), self.services.clone());
-        let (ends, stop) = (Some((events, inbox)), Arc::new(Notify::new()));
-        let (parts, host) = (self.parts.clone(), self.parts.host.clone());
+        let shared = self.shared.clone();
+        let services = self.services.clone();
+        let ends = Some((events, inbox));
+        let stop = Arc::new(Notify::new());
+        let parts = self.parts.clone();
+        let host = self.parts.host.clone();
         let exporter = Exporter::default();
         let process = shared.world().process_number(member);
         let seat = Seat {
@@ -419,7 +429,8 @@ fn check_guard(guard: &KeepAlive, clock: &HerdClock, is_lost: bool) {
 
 /// Runs the task of a member's engine. While the member is starved, each wake-up waits for a CPU.
 async fn scheduled<T>(shared: &Shared, member: MemberId, task: impl Future<Output = T>) -> T {
-    let (mut task, mut wait) = (pin!(task), None);
+    let mut task = pin!(task);
+    let mut wait = None;
     poll_fn(|cx| {
         // madsim returns only once no task is runnable, so a busy host has to be parked.
         if shared.check_cancelled() {

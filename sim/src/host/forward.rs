@@ -30,7 +30,9 @@ impl Forward for Forwarder {
                 let sent = self.shared.update(|world| world.forwarding_begins(self.call, leader));
                 let answer = rpc.forward(leader, request.clone()).await;
                 self.shared.update(|world| {
-                    let (member, request, answer) = (self.from, &request, &answer);
+                    let member = self.from;
+                    let request = &request;
+                    let answer = &answer;
                     let returned = ClusterEvent::ForwardReturned { member, leader, sent };
                     world.observe_cluster(Some(member), &returned);
                     world.emit(Some(member), Kind::BroughtBack { request, answer });
@@ -71,7 +73,8 @@ impl Forwarder {
             answer = service.request(request.clone()) => Some(answer),
             () = given_up => None,
         };
-        let (call, given_up) = (self.call, answer.is_none());
+        let call = self.call;
+        let given_up = answer.is_none();
         self.shared.emit(leader, Kind::ForwardingEnded { call, request: &request, given_up });
         let Some(answer) = answer else { return };
         self.travel(leader, self.from).await;

@@ -129,7 +129,9 @@ impl KeyedStore {
         let store = host.open(disk)?;
         let store = store.range_deleter(move |write, delete| deleter.delete(write, delete));
         let database = store.database();
-        let (held, applied, turns) = (Store::default(), LogIndex(0), Turns::default());
+        let held = Store::default();
+        let applied = LogIndex(0);
+        let turns = Turns::default();
         Ok(Self { store, database, host, held, applied, turns, tidied: 0 })
     }
 
@@ -167,7 +169,8 @@ impl KeyedStore {
 
     /// The host deletes what was detached, and after a restart or a snapshot what no lease has got.
     fn tidy(&mut self) -> Result<(), redb::Error> {
-        let (applied, mut replaced) = (self.applied.0, false);
+        let applied = self.applied.0;
+        let mut replaced = false;
         self.write(|keys, replaced_at| {
             replaced = replaced_at.remove(())?.is_some_and(|at| at.value() <= applied);
             let is_held = |key: &[u8]| self.held.items.contains_key(key);

@@ -37,11 +37,13 @@ impl Operator {
 
     /// Requests the roster of whichever member listens at the address of `at`.
     async fn report_roster(&self, at: MemberId) {
-        let (sent, admin) = (self.shared.now(), self.admin_of(at, GROUP, MemberId(0)));
+        let sent = self.shared.now();
+        let admin = self.admin_of(at, GROUP, MemberId(0));
         let Some(Ok(roster)) = self.unless_impaired(admin.roster()).await else { return };
         self.shared.update(|world| {
             let addresses = Vec::from_iter(world.members().map(|it| (it, world.address(it))));
-            let (roster, addresses) = (&roster, &*addresses);
+            let roster = &roster;
+            let addresses = &*addresses;
             world.observe_cluster(Some(at), &ClusterEvent::Roster { at, sent, roster, addresses });
         });
     }

@@ -180,13 +180,18 @@ impl Testbed {
         if let Some(until) = options.until {
             world.stop_at(until);
         }
-        let (seed, world) = (scenario.seed, Arc::new(Mutex::new(world)));
+        let seed = scenario.seed;
+        let world = Arc::new(Mutex::new(world));
         let latency = scenario.network.latency..scenario.network.latency + scenario.network.jitter;
         let give_up = options.give_up.clone().unwrap_or_default();
-        let (parts, faults) = (self.parts_of(scenario), self.faults.clone());
-        let (application, is_of_user) = (self.application.clone(), self.starts_clients);
-        let (pulse, (is_running, running)) = (Arc::<Pulse>::default(), mpsc::channel());
-        let (watched, knobs) = (pulse.clone(), scenario.deployment.knobs.clone());
+        let parts = self.parts_of(scenario);
+        let faults = self.faults.clone();
+        let application = self.application.clone();
+        let is_of_user = self.starts_clients;
+        let pulse = Arc::<Pulse>::default();
+        let (is_running, running) = mpsc::channel();
+        let watched = pulse.clone();
+        let knobs = scenario.deployment.knobs.clone();
         let watched_world = world.clone();
         let clients = self.application.names().len();
         let _descriptors = is_of_user.then(|| app::reserve_descriptors(clients, scenario.members));
@@ -404,7 +409,8 @@ impl Shared {
 
     /// Locks the world, and updates its time.
     fn world(&self) -> MutexGuard<'_, World> {
-        let (mut world, now) = (lock(&self.world), self.now());
+        let mut world = lock(&self.world);
+        let now = self.now();
         self.pulse.beat(now);
         world.set_now(now);
         world

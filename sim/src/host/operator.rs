@@ -77,8 +77,8 @@ impl Operator {
     /// Rebuilds the cluster from one member: from its backup, or by `leave_group` on its store.
     pub(super) async fn rebuild(&self, member: MemberId, how: Rebuild) {
         let Rebuild { from_backup, dry_run, edit_log } = how;
-        let (disk, persisted) =
-            (FaultyDisk::new(), self.shared.world().persisted(member, from_backup));
+        let disk = FaultyDisk::new();
+        let persisted = self.shared.world().persisted(member, from_backup);
         let copy = if from_backup {
             self.unless_impaired(self.admin(member).download()).await.and_then(Result::ok)
         } else {
@@ -145,7 +145,8 @@ impl Operator {
 
     /// Sends a request just over the default limit. A checker fails if it is proposed.
     pub(super) async fn send_oversized(&self, member: MemberId) {
-        let (id, items) = (LeaseId::new(1).expect("it is not 0"), vec![vec![b'x'; 8 << 20].into()]);
+        let id = LeaseId::new(1).expect("it is not 0");
+        let items = vec![vec![b'x'; 8 << 20].into()];
         let request = Request::Attach { id, items };
         if let Some(service) = self.service(member) {
             self.unless_impaired(service.request(request.clone())).await;
@@ -175,7 +176,8 @@ impl Operator {
 
     /// Times out only on a call that a fault may have hit. The audit waits for any other.
     pub(super) async fn unless_impaired<T>(&self, work: impl Future<Output = T>) -> Option<T> {
-        let (sent, mut work) = (self.shared.world().operator_calls(), std::pin::pin!(work));
+        let sent = self.shared.world().operator_calls();
+        let mut work = std::pin::pin!(work);
         loop {
             tokio::select! {
                 biased;

@@ -72,7 +72,9 @@ impl Platform for SimPlatform {
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Listener>> {
         let (backlog, mut incoming) = mpsc::unbounded_channel();
         lock(&self.shared.listeners).insert(address.to_owned(), (self.member, backlog));
-        let (shared, member, open) = (self.shared.clone(), self.member, Arc::new(()));
+        let shared = self.shared.clone();
+        let member = self.member;
+        let open = Arc::new(());
         let accept = move |cx: &mut Context<'_>| {
             let is_exhausted = |it: &Disruption| matches!(it, Disruption::Descriptors { limit } if Arc::strong_count(&open) > *limit);
             if !incoming.is_empty() && shared.world().conditions(member).any(is_exhausted) {
@@ -120,7 +122,9 @@ impl Platform for SimPlatform {
     }
 
     fn observe_request(&self, request: &Request) -> Option<Callback> {
-        let (shared, member, request) = (self.shared.clone(), self.member, request.clone());
+        let shared = self.shared.clone();
+        let member = self.member;
+        let request = request.clone();
         let call = shared.update(|world| world.remote_request(member, &request));
         let call = RemoteCall { shared, member, call, request, is_cancelled: true };
         Some(Box::new(move || call.complete()))
@@ -152,7 +156,9 @@ impl Drop for RemoteCall {
     fn drop(&mut self) {
         let mut world = self.shared.world();
         if !world.has_ended() && !std::thread::panicking() {
-            let (call, request, given_up) = (self.call, &self.request, self.is_cancelled);
+            let call = self.call;
+            let request = &self.request;
+            let given_up = self.is_cancelled;
             world.emit(Some(self.member), Kind::ForwardingEnded { call, request, given_up });
         }
     }

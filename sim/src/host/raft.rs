@@ -28,7 +28,8 @@ pub(super) struct RaftProcess {
 
 /// Opens a member's log as `lessor_raft::open` does, or as a host with its own transport does.
 pub(super) fn open(mut seat: LogSeat) -> Result<Box<dyn AnyLog>, HostError> {
-    let (shared, member) = (seat.shared.clone(), seat.member);
+    let shared = seat.shared.clone();
+    let member = seat.member;
     let tuning = shared.world().scenario().deployment.clone();
     let mut config = Config::new(member, Mount::STORE, shared.world().configured_members(member));
     config.joins = seat.members().all(|founder| founder != member);
@@ -37,7 +38,8 @@ pub(super) fn open(mut seat: LogSeat) -> Result<Box<dyn AnyLog>, HostError> {
     config.max_log_bytes = tuning.max_log_bytes;
     config.tick = config.tick * config.election_ticks / tuning.election_ticks;
     config.election_ticks = tuning.election_ticks;
-    let (tick, request_timeout) = (config.tick, config.leases.request_timeout);
+    let tick = config.tick;
+    let request_timeout = config.leases.request_timeout;
     let mut startup = Startup::new(config, SimPlatform::of_member(&shared, member), seat.random())?;
     startup.settings.keep = tuning.keep;
     let database = match seat.store() {
@@ -59,7 +61,8 @@ pub(super) fn open(mut seat: LogSeat) -> Result<Box<dyn AnyLog>, HostError> {
             journal,
             process.spools.clone(),
         )?;
-        (process.forwarder, process.server) = (Some(server.forwarder()), Some(server));
+        process.forwarder = Some(server.forwarder());
+        process.server = Some(server);
         (log.group(), Box::new(log))
     } else {
         let transport = Datagrams { network: seat.network(), member, legacy: tuning.legacy };
@@ -69,7 +72,8 @@ pub(super) fn open(mut seat: LogSeat) -> Result<Box<dyn AnyLog>, HostError> {
         (log.group(), Box::new(log))
     };
     let connections = Arc::new(Semaphore::new(MAX_CONNECTIONS));
-    (process.group, process.connections) = (Some(group.clone()), Some(connections.clone()));
+    process.group = Some(group.clone());
+    process.connections = Some(connections.clone());
     lock(&shared.raft).insert(member, process);
     madsim::task::spawn(async move {
         while let Ok((stats, status)) = group.inspect().await {

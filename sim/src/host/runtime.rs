@@ -54,7 +54,8 @@ impl Runtime for SimRuntime {
         T: Send + 'static,
         F: FnOnce() -> T + Send + 'static,
     {
-        let (shared, member) = (self.shared.clone(), self.member);
+        let shared = self.shared.clone();
+        let member = self.member;
         let process = shared.world().process_number(member);
         shared.world().blocked(member, process, true);
         // A task of its own: a worker thread continues after the caller stops waiting.

@@ -169,7 +169,8 @@ impl Seat {
     /// If it was taken before.
     pub fn log(&mut self) -> Result<SimLog, HostError> {
         let (events, inbox) = self.ends.take().expect("a log has one end at each member");
-        let (shared, member) = (self.shared.clone(), self.member);
+        let shared = self.shared.clone();
+        let member = self.member;
         let source = match &self.parts.log {
             None => Source::Modelled(events),
             Some(open) => {
@@ -195,7 +196,8 @@ impl Seat {
     /// The observer to which the host reports its member's inputs and outputs.
     #[must_use]
     pub fn tap(&self) -> Tap {
-        let (shared, exporter) = (self.shared.clone(), self.exporter.clone());
+        let shared = self.shared.clone();
+        let exporter = self.exporter.clone();
         let process = shared.world().process_number(self.member);
         Tap { shared, member: self.member, process, exporter }
     }

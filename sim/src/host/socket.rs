@@ -105,8 +105,9 @@ impl Socket {
     /// The ends at `from` and at `to`.
     pub(super) fn pair(shared: &Shared, from: Endpoint, to: Endpoint) -> [Self; 2] {
         let [there, back] = [(from, to, true), (to, from, false)].map(|(from, to, dials)| {
-            let (pipe, reader, writer) =
-                (Pipe::new(shared.now(), from, to, dials), Waiter::default(), Waiter::default());
+            let pipe = Pipe::new(shared.now(), from, to, dials);
+            let reader = Waiter::default();
+            let writer = Waiter::default();
             Arc::new(Mutex::new(Direction { pipe, reader, writer }))
         });
         [(back.clone(), there.clone()), (there, back)].map(|(incoming, outgoing)| Self {

@@ -21,12 +21,15 @@ pub(super) async fn detect<T>(
     member: MemberId,
     task: impl Future<Output = T>,
 ) -> T {
-    let (mut task, mut polls, mut last) = (pin!(task), 0_u32, None);
+    let mut task = pin!(task);
+    let mut polls = 0_u32;
+    let mut last = None;
     let mut is_parked = false;
     poll_fn(|cx| {
         polls = (polls + 1) % POLLS;
         if polls == 1 {
-            let (now, progress) = (shared.now(), shared.world().progress());
+            let now = shared.now();
+            let progress = shared.world().progress();
             let is_stuck = |(then, before)| before == progress && now < then + WINDOW;
             if last.replace((now, progress)).is_some_and(is_stuck) {
                 shared.update(|world| world.spins(member, POLLS));

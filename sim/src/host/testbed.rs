@@ -398,13 +398,15 @@ impl Testbed {
         ];
         for (kind, name, known) in wanted {
             if !known.iter().any(|one| one == name.as_str()) {
-                let (scenario, name) = (scenario.name.clone(), name.clone());
+                let scenario = scenario.name.clone();
+                let name = name.clone();
                 return Err(UnknownPart { scenario, kind, name, known });
             }
         }
         for injection in scenario.steps.iter().filter_map(|step| step.action.injection()) {
             if self.faults.build(injection).is_err() {
-                let (scenario, known) = (scenario.name.clone(), self.faults.names());
+                let scenario = scenario.name.clone();
+                let known = self.faults.names();
                 return Err(UnknownPart {
                     scenario,
                     kind: "fault",

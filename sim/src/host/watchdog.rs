@@ -38,8 +38,10 @@ impl Pulse {
 
     /// Waits until the sender of `running` is dropped, or returns the virtual time at which the run hangs.
     pub(super) fn watch(&self, running: &Receiver<()>, timeout: Duration) -> Option<Duration> {
-        let (poll, mut stopwatch) = (timeout / POLLS, Stopwatch::default());
-        let (mut last, mut stalled) = (0, Duration::ZERO);
+        let poll = timeout / POLLS;
+        let mut stopwatch = Stopwatch::default();
+        let mut last = 0;
+        let mut stalled = Duration::ZERO;
         while running.recv_timeout(poll) == Err(RecvTimeoutError::Timeout) {
             let now = self.now.load(Ordering::Relaxed);
             let lap = self.thread.get().map_or(poll, |thread| stopwatch.lap(thread, poll));
@@ -62,9 +64,12 @@ mod tests {
     #[test]
     #[expect(clippy::disallowed_methods, reason = "the watchdog watches another thread")]
     fn watchdog_detects_stopped_clock() {
-        let (pulse, (sender, running), at) = (Pulse::default(), channel(), Duration::from_secs(7));
+        let pulse = Pulse::default();
+        let (sender, running) = channel();
+        let at = Duration::from_secs(7);
         let watch = || pulse.watch(&running, Duration::from_millis(40));
-        let ((end, ended), (beat, has_beaten)) = (channel::<()>(), channel());
+        let (end, ended) = channel::<()>();
+        let (beat, has_beaten) = channel();
         std::thread::scope(|scope| {
             let pulse = &pulse;
             scope.spawn(move || {

@@ -68,7 +68,8 @@ pub(crate) struct Bounds {
 
 impl Bounds {
     pub(crate) fn new(scenario: &Script) -> Self {
-        let (config, log) = (scenario.config.slowest(), scenario.log);
+        let config = scenario.config.slowest();
+        let log = scenario.log;
         let configs = scenario.config.own.values().chain([&scenario.config.all]);
         Self {
             hop: scenario.network.latency + scenario.network.jitter + scenario.disks.latency,

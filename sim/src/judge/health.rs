@@ -177,7 +177,8 @@ mod tests {
 
     #[test]
     fn impairment_outlasts_fault() {
-        let (mut record, disk) = (HealthRecord::new(3), Part::Disk(ALL[0]));
+        let mut record = HealthRecord::new(3);
+        let disk = Part::Disk(ALL[0]);
         record.set_catch_up(secs(2));
         record.set_faulty(secs(1), disk, true);
         record.impair(disk, secs(9));

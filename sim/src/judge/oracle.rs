@@ -195,7 +195,8 @@ impl Oracle {
                 if *rotten && *opening {
                     self.check_fact(now, member, Instant::ZERO, &Fact::Refused);
                 }
-                let (uses_store, is_starting) = (!self.is_store_unused, *opening);
+                let uses_store = !self.is_store_unused;
+                let is_starting = *opening;
                 let exit =
                     Exit { error, failures: *met, is_corrupt: *rotten, uses_store, is_starting };
                 // The check of its remedy may have reported the same error.
@@ -253,7 +254,8 @@ impl Oracle {
                     let left = Fact::Left { call: *call, request, unknown: false };
                     self.check_fact(now, member, clock, &left);
                 }
-                let (lease, news) = (*lease, *news);
+                let lease = *lease;
+                let news = *news;
                 self.check_fact(now, NO_MEMBER, Instant::ZERO, &Fact::Guard { lease, news });
             }
             _ => {}
@@ -262,7 +264,8 @@ impl Oracle {
 
     /// The fact that merely restates an event, with the clock of its scene.
     fn fact_of<'a>(event: &Event<'a>) -> Option<(Instant, Fact<'a>)> {
-        let (clock, zero) = (event.clock, Instant::ZERO);
+        let clock = event.clock;
+        let zero = Instant::ZERO;
         Some(match event.kind {
             Kind::Unreadable => (zero, Fact::Unreadable),
             Kind::WriteFailed => (zero, Fact::WriteFailed),
@@ -376,7 +379,9 @@ impl Oracle {
 
     /// Declares that members run on a custom host, which need not use the tap, the log or the store.
     pub(crate) fn parts_are_optional(&mut self) {
-        (self.is_tap_unused, self.is_log_unused, self.is_store_unused) = (true, true, true);
+        self.is_tap_unused = true;
+        self.is_log_unused = true;
+        self.is_store_unused = true;
     }
 
     pub(crate) fn log_is_used(&mut self) {
@@ -477,7 +482,8 @@ impl Oracle {
     ) {
         // A response that was in flight during a restore is about the history that the restore discarded.
         if *answer != Err(RequestError::Unknown) && sent >= self.restored_at && self.uses_log() {
-            let (began, sent) = (sent, self.clocks.of_lessees(sent));
+            let began = sent;
+            let sent = self.clocks.of_lessees(sent);
             let answered = Fact::Answered { request, began, sent, answer };
             self.check_fact(now, NO_MEMBER, Instant::ZERO, &answered);
         }
@@ -501,7 +507,8 @@ impl Oracle {
         let end = &end;
         for member in &end.connected {
             let model = self.model(*member);
-            let (leases, items) = (&model.durable.leases, &model.durable.holders);
+            let leases = &model.durable.leases;
+            let items = &model.durable.holders;
             let names = leases.keys().chain(model.store.leases.keys());
             let keys = items.keys().chain(model.store.items.keys());
             if let Some(difference) = model.store.compare(&model.durable, names, keys) {
@@ -535,7 +542,8 @@ impl Oracle {
             None => (&self.agreed, &BTreeSet::new(), clock),
         };
         let lessees = self.clocks.of_lessees(now);
-        let (clocks_hold, clocks_steady) = (self.clocks_hold, self.clocks_steady);
+        let clocks_hold = self.clocks_hold;
+        let clocks_steady = self.clocks_steady;
         let bound_ppm = self.clocks.bound_ppm;
         let config = if member == NO_MEMBER { &self.slowest } else { self.config.of(member) };
         let scene = Scene {
@@ -613,7 +621,8 @@ mod tests {
     fn digest_mismatch_names_difference() {
         let mut oracle = Oracle::new(&Configs::default(), &Clocks::default(), false);
         let mut open = |member, snapshot, digest| {
-            let (applied, digest) = (LogIndex(0), Digest::from_u64(digest));
+            let applied = LogIndex(0);
+            let digest = Digest::from_u64(digest);
             let stored = Stored { applied, digest, snapshot, id_salt: 0 };
             oracle.opened(Duration::ZERO, MemberId(member), Instant::ZERO, &stored, false);
         };

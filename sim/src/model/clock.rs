@@ -55,7 +55,8 @@ impl Clock {
 
     /// Steps the clock forward or back, saturating at zero.
     pub fn step(&mut self, now: Duration, by: Duration, back: bool) {
-        let (shown, by) = (self.nanos(now), by.as_nanos());
+        let shown = self.nanos(now);
+        let by = by.as_nanos();
         let shown = if back { shown.saturating_sub(by) } else { shown.saturating_add(by) };
         *self = Self { at: now, shown, ppm: self.ppm };
     }

@@ -149,7 +149,8 @@ impl Store {
 
 /// Every lease and item that a transaction names.
 pub fn named(transaction: &Transaction) -> (BTreeSet<LeaseId>, BTreeSet<Item>) {
-    let (mut leases, mut items) = (BTreeSet::new(), BTreeSet::new());
+    let mut leases = BTreeSet::new();
+    let mut items = BTreeSet::new();
     for change in &transaction.changes {
         match change {
             Change::Write(Write::PutLease(record)) => {

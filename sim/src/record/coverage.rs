@@ -588,7 +588,8 @@ mod tests {
             let proposal = lessor::Proposal { term, sequence: index, command };
             Entry { index: LogIndex(index), term, proposal: Some(proposal) }
         };
-        let (mut coverage, mut state) = (Coverage::new(&Configs::default()), State::default());
+        let mut coverage = Coverage::new(&Configs::default());
+        let mut state = State::default();
         let ttl = Ttl::from_secs(1);
         let attach = |id| Command::Attach { id: lease(id), items: vec!["k".into()] };
         let commands = [

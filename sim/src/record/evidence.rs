@@ -20,7 +20,8 @@ pub(crate) fn evidence(report: &Report, events: &str, indent: &str) -> String {
 pub(super) fn select<'a>(report: &'a Report, events: &str) -> Vec<Run<'a>> {
     let at = report.failed_at();
     let lines: Vec<_> = report.trace.lines().iter().filter(|line| line.at <= at).collect();
-    let (runs, causes) = (runs(&lines), super::events::causes(events));
+    let runs = runs(&lines);
+    let causes = super::events::causes(events);
     let unmet = || Subject { at, leases: report.focus().leases, ..Subject::default() };
     let mut shown = report.violations.first().map_or_else(unmet, Subject::of).select(&runs);
     shown.extend(report.deviation.iter().flat_map(|first| Subject::of(first).select(&runs)));
@@ -51,12 +52,14 @@ impl<'a> Subject<'a> {
 
     /// The positions of the lines to show.
     fn select(&self, runs: &[Run<'_>]) -> BTreeSet<usize> {
-        let (mut shown, mut counts) = (BTreeSet::new(), BTreeMap::new());
+        let mut shown = BTreeSet::new();
+        let mut counts = BTreeMap::new();
         let mut take = |topic, quota: usize| {
             *counts.entry(topic).and_modify(|n| *n += 1).or_insert(1) <= quota
         };
         // The lines that precede a fault show what it interrupted.
-        let (mut faults, mut disk_operation) = (0, None);
+        let mut faults = 0;
+        let mut disk_operation = None;
         let is_of_clients = self.member.is_none() && runs.iter().any(|it| it.line.kind == "client");
         let has_writes = runs.iter().any(|it| it.line.kind == "write");
         let lines = runs.iter().map(|run| run.line).enumerate().rev();

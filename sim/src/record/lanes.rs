@@ -82,9 +82,11 @@ impl<'e> Drawing<'e> {
 
     fn head(&mut self) {
         let word = |name: &str| self.header[name].as_str().unwrap_or_default();
-        let (from, to) = (seconds(self.from), seconds(self.to));
+        let from = seconds(self.from);
+        let to = seconds(self.to);
         let column = seconds((self.to - self.from) / self.width as u64);
-        let (name, verdict) = (word("name"), word("verdict"));
+        let name = word("name");
+        let verdict = word("verdict");
         let _ = writeln!(self.text, "{name}: {verdict}; {from} to {to} s, a column is {column} s");
         for finding in self.header["findings"].as_array().into_iter().flatten().take(2) {
             let _ = writeln!(self.text, "  {}", finding.as_str().unwrap_or_default());
@@ -391,7 +393,8 @@ impl<'e> Drawing<'e> {
         if stretch.to < self.from || stretch.from >= self.to {
             return;
         }
-        let (first, end) = (self.column(stretch.from), self.column(stretch.to));
+        let first = self.column(stretch.from);
+        let end = self.column(stretch.to);
         let end = end.max(first + 1).min(self.width);
         row.cells[first..end].fill(stretch.mark);
         if stretch.label.chars().count() <= end - first {

@@ -88,7 +88,8 @@ impl Line {
     #[must_use]
     pub fn names(&self, lease: LeaseId) -> bool {
         let ends = |rest: &str| !rest.starts_with(|c: char| c.is_ascii_digit());
-        let (named, bare) = (format!("lease {lease}"), lease.to_string());
+        let named = format!("lease {lease}");
+        let bare = lease.to_string();
         let words = self.words.as_str();
         let is_named = words.match_indices(&named).any(|(at, _)| ends(&words[at + named.len()..]));
         let is_listed = || {
@@ -337,7 +338,8 @@ mod tests {
 
     #[test]
     fn canary_nanosecond_changes_hash() {
-        let (mut one, mut other) = (Trace::default(), Trace::default());
+        let mut one = Trace::default();
+        let mut other = Trace::default();
         one.record(line(5, "x"));
         other.record(Line { at: Duration::from_nanos(5_000_001), ..line(5, "x") });
         assert_eq!(one.lines()[0].to_string(), other.lines()[0].to_string());
@@ -348,7 +350,8 @@ mod tests {
     fn aggregation_per_second() {
         let mut trace = Trace::default();
         for millis in 0..2_000 {
-            let (at, words) = (Duration::from_millis(millis), format_args!("one of many"));
+            let at = Duration::from_millis(millis);
+            let words = format_args!("one of many");
             trace.record_aggregated(at, None, "apply", words, "renewed");
         }
         trace.finish(Duration::from_secs(2));
@@ -359,9 +362,11 @@ mod tests {
 
     #[test]
     fn aggregated_line_precedes_crash() {
-        let (mut trace, member) = (Trace::default(), Some((MemberId(1), 'P')));
+        let mut trace = Trace::default();
+        let member = Some((MemberId(1), 'P'));
         for millis in [10, 20, 30] {
-            let (at, words) = (Duration::from_millis(millis), format_args!("one of many"));
+            let at = Duration::from_millis(millis);
+            let words = format_args!("one of many");
             trace.record_aggregated(at, member, "apply", words, "renewed");
         }
         trace.record(line(40, "killed"));

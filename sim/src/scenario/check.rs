@@ -40,7 +40,8 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<Script, ScenarioError> {
     let head: file::Head = toml::from_str(text).map_err(syntax)?;
     let found = *head.schema.get_ref();
     if !(1..=SCHEMA).contains(&found) {
-        let (path, line) = (path.to_path_buf(), line(head.schema.span().start));
+        let path = path.to_path_buf();
+        let line = line(head.schema.span().start);
         return Err(ScenarioError::OtherSchema { path, line, found });
     }
     let file: File = toml::from_str(text).map_err(syntax)?;
@@ -82,7 +83,8 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<Script, ScenarioError> {
         if let Instruction::Fault(fault) = &action
             && !fault.is_possible_on(&scenario.log_name)
         {
-            let (fault, log) = (fault.kind().name(), &scenario.log_name);
+            let fault = fault.kind().name();
+            let log = &scenario.log_name;
             let message = format!(
                 "`{fault}` cannot happen with the log \"{log}\"; leave it out, or use another log"
             );
@@ -171,7 +173,8 @@ pub(super) struct Checker {
 
 impl Checker {
     fn new(file: &File) -> Result<Self, Diagnostic> {
-        let (members, duration) = (*file.members.get_ref(), file.duration.get_ref().0);
+        let members = *file.members.get_ref();
+        let duration = file.duration.get_ref().0;
         let most = MOST_MEMBERS;
         let known = u8::try_from(members).ok().filter(|members| (1..=most).contains(members));
         let members = known.ok_or_else(|| {
@@ -212,8 +215,8 @@ impl Checker {
                 injection.into()
             }
             step::Action::Operation(name, fields) => {
-                let (invalid, member) =
-                    (|message| diagnostic(named.clone(), message), fields.member);
+                let invalid = |message| diagnostic(named.clone(), message);
+                let member = fields.member;
                 let operation = Operation::read(name, fields).expect("the name is known");
                 let operation = operation.map_err(|error| invalid(sentence(&error)))?;
                 let mistake = match member {
@@ -273,7 +276,8 @@ impl Checker {
             }
             Ask::Host(of) => {
                 let lease = of.lease.as_ref().map(lease).transpose()?;
-                let (items, payload) = (items(&of.items), of.payload.into_bytes());
+                let items = items(&of.items);
+                let payload = of.payload.into_bytes();
                 let request = Request::Host(HostCommand { lease, items, payload });
                 (request, of.member, of.lessee, of.answer, of.patience)
             }
@@ -292,7 +296,8 @@ impl Checker {
     }
 
     pub(super) fn member(&self, member: &Spanned<i64>) -> Result<MemberId, Diagnostic> {
-        let (member, location) = (*member.get_ref(), member.span());
+        let location = member.span();
+        let member = *member.get_ref();
         if (1..=i64::from(self.members)).contains(&member) {
             return Ok(MemberId(member.unsigned_abs()));
         }
@@ -300,7 +305,9 @@ impl Checker {
     }
 
     pub(super) fn moment(&self, name: &str, at: &Spanned<Span>) -> Result<Duration, Diagnostic> {
-        let (at, location, end) = (*at.get_ref(), at.span(), Span(self.duration));
+        let location = at.span();
+        let at = *at.get_ref();
+        let end = Span(self.duration);
         if at.0 <= self.duration {
             return Ok(at.0);
         }

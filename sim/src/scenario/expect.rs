@@ -16,7 +16,8 @@ impl Checker {
         &self,
         expect: &Spanned<file::Expect>,
     ) -> Result<Expectation, Diagnostic> {
-        let (location, expect) = (expect.span(), expect.get_ref());
+        let location = expect.span();
+        let expect = expect.get_ref();
         let given = expect.given();
         let mut about = given.iter().filter_map(|(name, location)| {
             FORMS.iter().find(|(subject, _)| subject == name).map(|form| (form, location))
@@ -71,7 +72,8 @@ impl Checker {
             return Err(diagnostic(location, "`from` needs `to` and `every`"));
         };
         let end = to.span();
-        let (from, to) = (self.moment("from", from)?, self.moment("to", to)?);
+        let from = self.moment("from", from)?;
+        let to = self.moment("to", to)?;
         if from >= to {
             let message =
                 format!("`to` is {}, but must be after `from` at {}", Span(to), Span(from));
@@ -79,7 +81,8 @@ impl Checker {
         }
         let bounds = (&expect.expired_at_least, &expect.expired_at_most);
         in_order("expired", bounds)?;
-        let (at_least, at_most) = (bounds.0.as_ref().map(value), bounds.1.as_ref().map(value));
+        let at_least = bounds.0.as_ref().map(value);
+        let at_most = bounds.1.as_ref().map(value);
         if at_least.is_none() && at_most.is_none() {
             let message = "`from` needs `expired_at_least` or `expired_at_most`";
             return Err(diagnostic(location, message));

@@ -22,8 +22,9 @@ impl Script {
             let transport = if self.offers(&[Need::Streams]) { "TCP" } else { "datagrams" };
             let legacy =
                 deployment.legacy.map(|member| format!("; member {member} speaks protocol 4"));
-            let (keep, bytes, legacy) =
-                (deployment.keep, deployment.max_log_bytes, legacy.unwrap_or_default());
+            let keep = deployment.keep;
+            let bytes = deployment.max_log_bytes;
+            let legacy = legacy.unwrap_or_default();
             lines.push(format!(
                 "Raft runs over {transport}, and keeps {keep} entries or {bytes} bytes{legacy}"
             ));

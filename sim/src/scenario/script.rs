@@ -92,8 +92,9 @@ impl Script {
 
     /// Whether its file loads as the same scenario, apart from name, story and settings that have no effect.
     pub(crate) fn round_trips(&self) -> bool {
-        let (name, story, deployment) =
-            (self.name.clone(), self.story.clone(), self.deployment.clone());
+        let name = self.name.clone();
+        let story = self.story.clone();
+        let deployment = self.deployment.clone();
         Self::from_toml("", &self.to_toml())
             .is_ok_and(|loaded| Self { name, story, deployment, ..loaded } == *self)
     }
@@ -171,7 +172,8 @@ impl Script {
         if name != PartName::MODELLED {
             self.steps
                 .retain(|step| step.action.fault().is_none_or(|fault| fault.is_possible_on(&name)));
-            (self.log, self.upkeep) = (DELAYS, Upkeep::default());
+            self.log = DELAYS;
+            self.upkeep = Upkeep::default();
         }
         if name == PartName::RAFT && self.store == PartName::JOURNAL {
             self.store = PartName::REDB;

@@ -13,7 +13,8 @@ pub struct Span(pub Duration);
 impl fmt::Display for Span {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let millis = self.0.as_millis();
-        let (secs, rest) = (millis / 1_000, millis % 1_000);
+        let secs = millis / 1_000;
+        let rest = millis % 1_000;
         match (secs, rest) {
             (0, 1..) => write!(f, "{rest}ms"),
             (_, 1..) => {

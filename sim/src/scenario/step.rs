@@ -55,7 +55,8 @@ impl<'de> Visitor<'de> for StepVisitor {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Step, A::Error> {
-        let (mut at, mut actions) = (None, Vec::new());
+        let mut at = None;
+        let mut actions = Vec::new();
         while let Some(Field { name, location }) = map.next_key()? {
             let action = if name == "at" {
                 at = Some(map.next_value()?);

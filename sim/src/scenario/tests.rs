@@ -48,9 +48,12 @@ fn parse_valid_file() {
 
     let id = LeaseId::new(7).expect("it is not 0");
     let request = Request::Grant { id: Some(id), ttl: Ttl::from_secs(10) };
-    let (lessee, answer) = (Some("a".to_owned()), Some(AnswerKind::Ok));
+    let lessee = Some("a".to_owned());
+    let answer = Some(AnswerKind::Ok);
     let grant = Action::Ask { request, member: None, lessee, answer, patience: None };
-    let (member, when, unsynced) = (MemberId(2), CrashWhen::DuringCommit, Unsynced::Tear);
+    let member = MemberId(2);
+    let when = CrashWhen::DuringCommit;
+    let unsynced = Unsynced::Tear;
     let crash = Fault::Crash(Crash { member, when, disk_operation: 1, unsynced });
     assert_eq!(
         scenario.steps,
@@ -71,7 +74,8 @@ fn parse_valid_file() {
 #[test]
 fn equality_and_step_order() {
     let head = "schema = 1\nduration = \"9s\"\n";
-    let (one, two) = ("[[step]]\nat = \"1s\"\ndepose = {}\n", "[[step]]\nat = \"2s\"\nheal = {}\n");
+    let one = "[[step]]\nat = \"1s\"\ndepose = {}\n";
+    let two = "[[step]]\nat = \"2s\"\nheal = {}\n";
     let sorted = scenario(&format!("{head}{one}{two}"));
     assert_eq!(scenario(&format!("{head}\n\n{two}\n{one}")), sorted);
     let together = two.replace("2s", "1s");
@@ -423,7 +427,8 @@ fn invalid_membership_changes() {
         let steps = steps.iter().map(|step| format!("[[step]]\nat = \"1s\"\n{step}\n"));
         head + &steps.collect::<String>()
     };
-    let (join, leave) = ("join = { member = 2 }", "leave = { member = 2 }");
+    let join = "join = { member = 2 }";
+    let leave = "leave = { member = 2 }";
     let scenario = Scenario::parse("x.toml", &text("raft", &[join, leave])).expect("it is right");
     let again = Scenario::parse("x.toml", &scenario.to_toml()).expect("it was written");
     assert_eq!(again.steps.len(), 2);

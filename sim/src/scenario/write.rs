@@ -181,7 +181,8 @@ pub(super) fn action(action: &Instruction) -> String {
             expected: answer,
             timeout: patience,
         } => {
-            let (name, fields) = (text::name_of_request(request), self::request(request));
+            let name = text::name_of_request(request);
+            let fields = self::request(request);
             let lessee = lessee.as_deref().map(quoted);
             let answer = answer.map(AnswerKind::word).map(quoted);
             let patience = patience.map(self::span);

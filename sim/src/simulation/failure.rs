@@ -63,7 +63,8 @@ impl Failure {
     }
 
     pub(super) fn nondeterministic(first: &Outcome, second: &Outcome, is_isolated: bool) -> Self {
-        let (one, other) = (&first.lines, &second.lines);
+        let one = &first.lines;
+        let other = &second.lines;
         let same = one.iter().zip(other).take_while(|(one, other)| one == other).count();
         let show = |lines: &[_]| match lines.get(same) {
             Some((at, kind, words)) => format!("at {at:?}, {kind} {words}"),

@@ -238,7 +238,8 @@ impl Runner {
         for name in scenario.steps.iter().filter_map(|step| step.action.operation()?.what.client())
         {
             if !self.deployed.clients.contains(name) {
-                let (file, clients) = (file.display(), &self.deployed.clients);
+                let file = file.display();
+                let clients = &self.deployed.clients;
                 return Err(format!(
                     "{file} names the client {name:?}, but the test has {clients:?}; edit or delete it"
                 ));

@@ -74,7 +74,8 @@ impl World {
 
     /// Returns false if the probes have already run.
     fn start_probes(&mut self, members: &[MemberId]) -> bool {
-        let (now, has_watch) = (self.now(), self.observers.sees(Unseen::Handle));
+        let now = self.now();
+        let has_watch = self.observers.sees(Unseen::Handle);
         let min_ttl = self.scenario.config.slowest().min_ttl.as_duration();
         let audit = self.run.audit_mut();
         let probes = audit.and_then(|audit| audit.start_probes(now, members, min_ttl, has_watch));
@@ -82,7 +83,8 @@ impl World {
         for (number, probe) in probes.iter().enumerate() {
             self.agenda.plan(now, Due::Probe(number));
             if has_watch {
-                let (member, item) = (probe.member, probe.item());
+                let member = probe.member;
+                let item = probe.item();
                 self.agenda.push_action(HostAction::Watch { number, member, item });
             }
         }
@@ -93,7 +95,8 @@ impl World {
     /// Ends the run if nothing is pending, or if something is overdue.
     pub(super) fn continue_audit(&mut self) {
         self.update_health();
-        let (members, now) = (self.audited_members(), self.now());
+        let members = self.audited_members();
+        let now = self.now();
         let mut pending = self.obligations(&members);
         let Some(audit) = self.run.audit_mut() else { return };
         audit.retain_awaited(now, &mut pending);
@@ -188,7 +191,8 @@ impl World {
 
     fn end_checked(&mut self) {
         use Property::{L1, L3, L6, L7, L10, L11, L12};
-        let (scenario, shows_inside) = (&self.scenario, self.shows_state());
+        let scenario = &self.scenario;
+        let shows_inside = self.shows_state();
         let checked: [(PropertyDef, bool); 11] = [
             (L1.into(), shows_inside),
             (L3.into(), shows_inside),

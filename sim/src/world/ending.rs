@@ -68,7 +68,8 @@ impl World {
         for member in core {
             self.with_modelled_log(|raft, _| raft.lose_nothing(member));
             self.machines.storage_mut(member).heal();
-            let (process, started) = (self.process_number(member), !self.is_dead(member));
+            let process = self.process_number(member);
+            let started = !self.is_dead(member);
             self.resume(member, process);
             if !started {
                 self.restart(member);

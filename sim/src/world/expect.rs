@@ -74,11 +74,13 @@ impl World {
 
     fn record_expectation(&mut self, position: usize, met: bool, found: &str) {
         let expect = &self.scenario.expects[position];
-        let (line, lease) = (expect.line, expect.what.lease());
+        let line = expect.line;
+        let lease = expect.what.lease();
         if met {
             return self.emit(None, Kind::Expected { found, met, line, lease });
         }
-        let (secs, millis) = (self.now().as_secs(), self.now().subsec_millis());
+        let secs = self.now().as_secs();
+        let millis = self.now().subsec_millis();
         let words = format!("line {line}: at {secs}.{millis:03} {found}, which was not expected");
         self.record_unmet(found, Unmet { line, at: self.now(), lease, words });
     }
@@ -96,10 +98,12 @@ impl World {
                     if at_least.is_some_and(|least| count < least)
                         || at_most.is_some_and(|most| count > most)
                     {
-                        let (start, end) = (text::span(start), text::span(end));
+                        let start = text::span(start);
+                        let end = text::span(end);
                         let found = format!("{count} leases expired from {start} to {end}");
                         let words = format!("line {}: {found}", expect.line);
-                        let (line, at) = (expect.line, self.now());
+                        let line = expect.line;
+                        let at = self.now();
                         self.record_unmet(&found, Unmet { line, at, lease: None, words });
                     }
                     start = end;

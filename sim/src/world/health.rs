@@ -94,7 +94,8 @@ impl World {
 
     fn sample_health(&mut self, members: &[MemberId]) {
         let quorum = self.healthy_quorum();
-        let (voters, changing) = (self.deployment.voters(), self.deployment.changing());
+        let voters = self.deployment.voters();
+        let changing = self.deployment.changing();
         // The operator waits before it removes a member that has lost its log.
         let is_leaving = |member| {
             self.deployment.is_leaving(member) && !self.machines.storage(member).has_lost_log()

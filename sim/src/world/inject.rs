@@ -53,7 +53,8 @@ impl World {
 
     /// Whether the fault's target is in a state in which it can be hit.
     fn is_applicable(&self, fault: &Fault) -> bool {
-        let (machines, oracle) = (&self.machines, self.observers.oracle());
+        let machines = &self.machines;
+        let oracle = self.observers.oracle();
         match *fault {
             // Only the testbed's log can refill a store.
             Fault::Rot { .. }
@@ -167,7 +168,8 @@ impl World {
                 self.disturb_links(step, fault, &words)
             }
             Fault::Noise { loss_ppm, duplicate_ppm, .. } => {
-                let (lost, doubled) = (percent(loss_ppm), percent(duplicate_ppm));
+                let lost = percent(loss_ppm);
+                let doubled = percent(duplicate_ppm);
                 let words = format!("{lost} of all messages are lost, {doubled} duplicated");
                 self.disturb_links(step, fault, &words)
             }
@@ -419,8 +421,8 @@ impl World {
     }
 
     fn corrupt_disk(&mut self, fault: &Fault, member: MemberId, pages: u32) -> HasEffect {
-        let (seed, is_journal) =
-            (self.machines.draw_for_disk(), self.scenario.store == PartName::JOURNAL);
+        let seed = self.machines.draw_for_disk();
+        let is_journal = self.scenario.store == PartName::JOURNAL;
         let flipped = self.machines.storage(member).flip_bits(pages, is_journal, seed);
         self.emit_fault(Some(member), fault, &format!("disk corruption: {flipped} bits flipped"));
         if flipped == 0 {
@@ -450,8 +452,10 @@ impl World {
     }
 
     fn jump(&mut self, fault: &Fault, member: MemberId, by: Signed) -> HasEffect {
-        let (step, Signed { span: Span(by), back }) = (Some(by), by);
-        let (way, span) = (if back { "back" } else { "ahead" }, text::span(by));
+        let step = Some(by);
+        let Signed { span: Span(by), back } = by;
+        let way = if back { "back" } else { "ahead" };
+        let span = text::span(by);
         self.emit_fault(Some(member), fault, &format!("its clock steps {way} by {span}"));
         self.impair(Part::Process(member), Duration::ZERO);
         self.machines.step_clock(self.now(), member, by, back);

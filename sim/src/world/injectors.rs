@@ -23,8 +23,8 @@ impl World {
     }
 
     pub(super) fn start_custom(&mut self, step: usize, injection: &Injection) {
-        let (words, role) =
-            (format!("{} starts", injection.fault), self.with_role(injection.member));
+        let words = format!("{} starts", injection.fault);
+        let role = self.with_role(injection.member);
         self.observers.recorder_mut().record(self.run.now(), Some(role), "fault", words);
         let injector = self.faults.registry().build(injection).expect("it was validated");
         self.start_injector(step, injector, injection.member, injection.span);
@@ -142,7 +142,8 @@ impl World {
         member: MemberId,
         span: Option<Span>,
     ) {
-        let (until, no_effect) = (self.end_of(span), self.steps.no_effect(step));
+        let until = self.end_of(span);
+        let no_effect = self.steps.no_effect(step);
         self.faults.start_injector(step, injector, member, until, no_effect);
         self.wake_injector(step);
     }

@@ -62,7 +62,8 @@ impl World {
     /// A host of the bare core handles instants itself, and must not rely on those of an earlier process.
     fn reset_clock(&mut self, member: MemberId) {
         let reading = self.machines.reset_clock(self.now(), member);
-        let (ppm, role) = (self.clock(member).ppm(), self.with_role(member));
+        let ppm = self.clock(member).ppm();
+        let role = self.with_role(member);
         self.emit(Some(member), Kind::ClockSet { ppm, step: None });
         let words = format!("its clock has a new epoch, and reads {}", text::span(reading));
         self.observers.recorder_mut().record(self.run.now(), Some(role), "boot", words);
@@ -146,7 +147,8 @@ impl World {
     fn failed(&mut self, member: MemberId, error: &str) {
         let opening = !self.machines.is_up(member);
         let storage = self.machines.storage_mut(member);
-        let (met, rotten) = (storage.disk().take_met(), storage.is_corrupt());
+        let met = storage.disk().take_met();
+        let rotten = storage.is_corrupt();
         storage.engine_failed(opening);
         self.emit(Some(member), Kind::Failed { error, met, rotten, opening });
         let DiskFailures { refused, failed_syncs } = met;
@@ -198,7 +200,8 @@ impl World {
         self.emit_disk_operations(member);
         self.faults.record_effect(FaultKind::Crash);
         let storage = self.machines.storage_mut(member);
-        let (waited, cut) = (storage.complete_crash(), storage.disk().last_cut());
+        let waited = storage.complete_crash();
+        let cut = storage.disk().last_cut();
         self.machines.cancel_work(member);
         self.emit(Some(member), Kind::PowerLost { waited, cut });
         self.agenda.push_action(HostAction::Kill(member));

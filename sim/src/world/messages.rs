@@ -27,7 +27,8 @@ impl World {
     /// Sends a datagram, subject to the faults of its link.
     pub(super) fn send_datagram(&mut self, content: Content) {
         let (packet, link) = self.route(content);
-        let (from, to) = (packet.from(), packet.to());
+        let from = packet.from();
+        let to = packet.to();
         if link.blocked {
             self.emit_disturbance(&packet, Disturbance::Blocked);
             return self.faults.count_hit(|fault| fault.blocks(from, to));
@@ -103,7 +104,8 @@ impl World {
     /// Numbers a message, and finds the state of its link.
     fn route(&mut self, content: Content) -> (Packet, Link) {
         let packet = self.network.number(content);
-        let (from, to) = (packet.from(), packet.to());
+        let from = packet.from();
+        let to = packet.to();
         let mut link = self.faults.active().link(from, to);
         self.call_injectors(None, |injector, context| {
             let before = link;
@@ -125,7 +127,8 @@ impl World {
     }
 
     fn emit_disturbance(&mut self, packet: &Packet, disturbance: Disturbance) {
-        let (from, message) = (packet.from(), packet.number);
+        let from = packet.from();
+        let message = packet.number;
         self.emit(Some(from), Kind::Disturbed { message, disturbance });
     }
 
@@ -193,7 +196,8 @@ impl World {
     /// Returns the segment with its latency.
     fn send_segment(&mut self, content: Content) -> (Duration, Segment) {
         let (packet, link) = self.route(content);
-        let (from, to) = (packet.from(), packet.to());
+        let from = packet.from();
+        let to = packet.to();
         let mut delay = link.slower;
         // The receiver discards a duplicate.
         let mut is_noisy = self.network.duplicates(link);
@@ -222,7 +226,8 @@ impl World {
     }
 
     pub(crate) fn read_stream<'a>(&mut self, pipe: &'a mut Pipe) -> Readable<'a> {
-        let ((from, to), peers) = (pipe.ends(), pipe.peers());
+        let (from, to) = pipe.ends();
+        let peers = pipe.peers();
         if self.is_broken(pipe, to) {
             return Readable::Reset;
         }
@@ -265,7 +270,8 @@ impl World {
 
     /// The writer is gone. A machine without power sends no FIN, which leaves the connection half-open.
     pub(crate) fn close_stream(&mut self, pipe: &mut Pipe) {
-        let ((from, to), now) = (pipe.ends(), self.now());
+        let (from, to) = pipe.ends();
+        let now = self.now();
         if self.has_power(from) {
             let latency = match pipe.peers() {
                 Some(_) => self.network.sample_latency(),

@@ -83,7 +83,8 @@ impl World {
 
     /// A client that has died blocks the others until its lease expires.
     fn unfinished_recipe(&self, primary: MemberId) -> Option<Obligation> {
-        let (recipes, state) = (self.clients.recipes()?, self.observers.oracle().agreed_state());
+        let recipes = self.clients.recipes()?;
+        let state = self.observers.oracle().agreed_state();
         let Pending { text, lease } = recipes.pending(state)?;
         let queued = state.holders.iter().filter(|(item, _)| item.key().starts_with(QUEUES));
         let ttl = queued.map(|(_, lease)| state.leases[lease].ttl.as_duration()).max();

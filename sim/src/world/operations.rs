@@ -92,7 +92,8 @@ impl World {
         loses_disk: bool,
         gets_copy: bool,
     ) -> HasEffect {
-        let (mut after, mut words) = (Duration::ZERO, "its removal is requested");
+        let mut after = Duration::ZERO;
+        let mut words = "its removal is requested";
         // docs/operate/cluster.md says when peers can tell.
         if gets_copy && !self.machines.peers_detect_rollback(member)
             || loses_disk
@@ -105,7 +106,8 @@ impl World {
             self.exchange_disk(member, if gets_copy { Exchange::Older } else { Exchange::Empty });
             self.machines.storage_mut(member).lose_log();
             self.restart(member);
-            (after, words) = (UNTIL_REPLACED, "has lost its disk; its removal is requested");
+            after = UNTIL_REPLACED;
+            words = "has lost its disk; its removal is requested";
         }
         let has_lost_log = |member| self.machines.storage(member).has_lost_log();
         if self.deployment.voters().contains(&member)
@@ -224,14 +226,16 @@ impl World {
             }
         };
         if let Some(backup_index) = backup_index {
-            let (expected, stored) = (&self.observers.oracle().state_at(backup_index), &stored);
+            let expected = &self.observers.oracle().state_at(backup_index);
+            let stored = &stored;
             self.observe_cluster(
                 Some(founder),
                 &ClusterEvent::Restored { stored, expected, persisted },
             );
         } else {
             let difference = self.difference_from_log(&stored, data.as_ref(), persisted);
-            let (applied, difference) = (stored.applied, difference.as_deref());
+            let applied = stored.applied;
+            let difference = difference.as_deref();
             let left = ClusterEvent::LeftGroup { applied, persisted, difference };
             self.observe_cluster(Some(founder), &left);
         }

@@ -19,7 +19,8 @@ impl World {
         // The tap has already shown every lease and deadline, so a sample is enough.
         let (most, wait) =
             if self.shows_state() { (2, Duration::ZERO) } else { (MOST_READS, LONGEST_WAIT) };
-        let (now, history) = (self.now(), self.observers.oracle().history());
+        let now = self.now();
+        let history = self.observers.oracle().history();
         let leases = history.known_leases().into_iter().take(most).map(|id| Request::Lookup { id });
         let items = history.known_items().into_iter().take(most);
         let requests = leases.chain(items.map(|item| Request::LeaseOf { item: item.clone() }));

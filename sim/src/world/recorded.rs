@@ -179,14 +179,17 @@ impl Recorded {
         let mut report = self.observers.report(&self.scenario, self.now);
         let unchecked = report.judged.iter().filter(|(_, count)| *count == 0);
         report.hidden = unchecked.map(|(property, _)| property.id()).collect();
-        (report.seed, report.may_miss) = (0, true);
+        report.seed = 0;
+        report.may_miss = true;
         report.events = self.observers.take_events(&self.scenario, &report);
         report
     }
 
     /// A summary of the replay, followed by warnings.
     pub(crate) fn summary(&self) -> impl Iterator<Item = String> {
-        let (inputs, outputs, files) = (self.inputs, self.outputs, self.recording.files.len());
+        let inputs = self.inputs;
+        let outputs = self.outputs;
+        let files = self.recording.files.len();
         let first = format!("{inputs} inputs from {files} files, {outputs} outputs reproduced");
         [first].into_iter().chain(self.notes.iter().cloned())
     }
@@ -202,7 +205,8 @@ impl Recorded {
     fn start(&mut self, start: Start) {
         match (start.begin, &self.member) {
             (Begin::NextFile, Some(member)) => {
-                let (now, then) = (Summary::at(member), Summary::at(&start.member));
+                let now = Summary::at(member);
+                let then = Summary::at(&start.member);
                 let differs = (now != then).then(|| {
                     format!(
                         "expected {then:?} as in the next file, but the replay reached \
@@ -240,8 +244,8 @@ impl Recorded {
         if last.is_stopped() {
             self.emit(Some(MEMBER), clock, Kind::Stopped);
         } else {
-            let (fault, words) =
-                (&Fault::Kill { member: MEMBER }, "ends without having been stopped");
+            let fault = &Fault::Kill { member: MEMBER };
+            let words = "ends without having been stopped";
             self.emit(Some(MEMBER), clock, Kind::Fault { fault, words });
         }
         self.emit(Some(MEMBER), clock, Kind::Down { all: false });
@@ -265,7 +269,8 @@ impl Recorded {
     }
 
     fn open(&mut self, now: Instant, member: Member) {
-        let (applied, snapshot) = (member.applied(), member.lessor().snapshot());
+        let applied = member.applied();
+        let snapshot = member.lessor().snapshot();
         if applied < self.agreed.applied {
             // Entries that its store lacks are committed again, or never were.
             self.agreed = State::default();
@@ -315,7 +320,9 @@ impl Recorded {
                 }
             }
             MemberInput::Role(Role::Leader { term, barrier }) => {
-                let (leader, in_flight, survived) = (MEMBER, 0, 0);
+                let leader = MEMBER;
+                let in_flight = 0;
+                let survived = 0;
                 let elected =
                     Note::Elected { leader, term: *term, barrier: *barrier, in_flight, survived };
                 self.emit(None, now, Kind::Log(&elected));
@@ -342,7 +349,8 @@ impl Recorded {
                 self.emit(Some(MEMBER), now, Kind::Handled { member, was_primary, shows });
             }
             Err(error) => {
-                let (error, met) = (&*error.to_string(), DiskFailures::default());
+                let error = &*error.to_string();
+                let met = DiskFailures::default();
                 let failed = Kind::Failed { error, met, rotten: false, opening: false };
                 self.emit(Some(MEMBER), now, failed);
             }
@@ -353,7 +361,8 @@ impl Recorded {
     /// Polls as many outputs as were recorded, and compares their checksum.
     fn outputs(&mut self, count: u32, recorded: u32) {
         let Some(member) = &mut self.member else { return };
-        let (mut checksum, mut produced) = (Checksum::default(), Vec::new());
+        let mut checksum = Checksum::default();
+        let mut produced = Vec::new();
         for _ in 0..count {
             let Some(output) = member.poll_output() else { break };
             checksum.add(&output);
@@ -421,7 +430,8 @@ impl Recorded {
         (call, request, sent): (u64, &Request, Duration),
         answer: &Result<Response, RequestError>,
     ) {
-        let (by, elsewhere) = (UNKNOWN_CALLER, false);
+        let by = UNKNOWN_CALLER;
+        let elsewhere = false;
         self.emit(Some(MEMBER), now, Kind::Answered { call, by, request, sent, elsewhere, answer });
     }
 
@@ -448,9 +458,12 @@ impl Recorded {
         let Some(proposal) = &entry.proposal else { return };
         let own = self.proposed.remove(&(proposal.term, proposal.sequence));
         if let (false, Command::Revoke { id }) = (own, &proposal.command) {
-            let (call, request, again) = (0, &Request::Revoke { id: *id }, false);
+            let call = 0;
+            let request = &Request::Revoke { id: *id };
+            let again = false;
             let kind = Kind::Asked { call, by: UNKNOWN_CALLER, request, again };
-            let (now, clock) = (self.now, Instant::ZERO);
+            let now = self.now;
+            let clock = Instant::ZERO;
             self.observers.judge(&Event { now, member: None, clock, kind });
         }
     }

@@ -75,7 +75,8 @@ impl World {
         })?;
         let differs =
             |what| broken(Property::S4, member, format!("would differ from the log: {what}"));
-        let (oracle, applied) = (self.observers.oracle(), stored.applied);
+        let oracle = self.observers.oracle();
+        let applied = stored.applied;
         if applied > oracle.last_committed() {
             return Err(differs(format!("it has applied entry {applied}, which is not committed")));
         }
@@ -135,7 +136,8 @@ impl World {
         if !voters.contains(&member) || 2 * votes.len() <= voters.len() {
             return Ok(());
         }
-        let (end, votes) = (log.last.1, text::list(&votes, "none"));
+        let end = log.last.1;
+        let votes = text::list(&votes, "none");
         let what = format!(
             "would end at {end} and lack the committed entry {committed}, yet members {votes} could elect it"
         );

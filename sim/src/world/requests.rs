@@ -27,10 +27,12 @@ impl World {
         let any_member = matches!(caller, Caller::Step(_)) && !is_local(&request);
         let in_turn = if any_member { self.round_robin() } else { None };
         let target = to.or(in_turn).or(self.leader_or_any());
-        let (call, origin) = (self.calls.next_id(), self.origin(caller));
+        let call = self.calls.next_id();
+        let origin = self.origin(caller);
         self.emit(target, Kind::Asked { call, by: origin.asker(""), request: &request, again });
         let member = target.unwrap_or(MemberId(1));
-        let (process, sent) = (self.process_number(member), self.now());
+        let process = self.process_number(member);
+        let sent = self.now();
         let is_up = target.is_some() && self.machines.is_up(member);
         let timeout = self.timeout_of(caller).filter(|_| is_up);
         let timer = timeout.map(|timeout| self.agenda.plan(sent + timeout, Due::Timeout(call)));
@@ -219,7 +221,9 @@ impl World {
     /// A call's request or response is lost in flight. The caller keeps waiting.
     fn lose_call(&mut self, call: u64, answer: Option<&Result<Response, RequestError>>) {
         let Some(lost) = self.calls.lose(call) else { return };
-        let (caller, member, request) = (lost.caller, lost.member, lost.request.clone());
+        let caller = lost.caller;
+        let member = lost.member;
+        let request = lost.request.clone();
         let origin = self.origin(caller);
         let by = origin.asker("");
         self.emit(Some(member), Kind::LostOnTheWay { call, by, request: &request, answer });
@@ -362,7 +366,8 @@ impl World {
         if !client.wants_guard() {
             return None;
         }
-        let (lease, clock) = (client.lease(), client.clock());
+        let lease = client.lease();
+        let clock = client.clock();
         let in_bound = client.rate_ppm().unsigned_abs() <= self.scenario.clocks.bound_ppm;
         let wanted = GuardNews::Wanted { of: member, clock, in_bound };
         self.emit_guard_event(None, number, wanted, None);

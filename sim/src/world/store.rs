@@ -88,7 +88,8 @@ impl World {
             self.restore_log(stored, data);
         }
         let storage = self.machines.storage_mut(member);
-        let (exchanged, rotten) = (storage.open(), storage.is_corrupt());
+        let exchanged = storage.open();
+        let rotten = storage.is_corrupt();
         let is_edited = storage.medium() == Medium::Edited;
         self.emit(Some(member), Kind::Opened { stored, exchanged, rotten });
         if is_edited {

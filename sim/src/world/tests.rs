@@ -42,7 +42,8 @@ fn unmet_needs_hide() {
 
 #[test]
 fn delayed_message_arrives_intact() {
-    let (from, to) = (MemberId(1), MemberId(2));
+    let from = MemberId(1);
+    let to = MemberId(2);
     let mut world = World::new(&Script { members: 2, ..scenario() });
     let by = Duration::from_secs(1);
     world.faults.active_mut().begin(0, Fault::Delay { from, to, by: Span(by), span: None });

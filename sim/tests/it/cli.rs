@@ -107,7 +107,8 @@ fn missing_file_and_empty_directory() {
 #[test]
 fn piped_output_is_plain_text() {
     let file = "scenarios/grant-renew-expire.toml";
-    let (summary, trace) = (sim(&["run", file]), sim(&["replay", file]));
+    let summary = sim(&["run", file]);
+    let trace = sim(&["replay", file]);
     assert_eq!((code(&summary), code(&trace)), (0, 0));
     assert!(
         stdout(&summary).contains("clean: 1 scenario: 1 clean, 0 failed;"),
@@ -240,7 +241,8 @@ fn lanes_show_leaders_and_ttls() {
             found.unwrap_or_else(|| panic!("no {name} in {text}")).trim()
         };
         let is_down = |digits: &str| digits.as_bytes().is_sorted_by(|a, b| a >= b || *b == b'_');
-        let (one, two) = (row("  ttl, member 1"), row("  ttl, member 2"));
+        let one = row("  ttl, member 1");
+        let two = row("  ttl, member 2");
         assert!(one.starts_with('8') && one.ends_with('_') && is_down(one), "{text}");
         assert!(two.starts_with('9') && two.ends_with('0') && is_down(two), "{text}");
         assert!(row("lease 7").starts_with("R-") && row("lease 7").ends_with("-?"), "{text}");

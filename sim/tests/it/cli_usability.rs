@@ -109,9 +109,10 @@ fn seed_and_file_share_verdict() {
     let (_, text, _) = sim(&["replay", &seed, "--scenario"]);
     assert!(text.contains("\nmay_miss = true\n"), "{text}");
     let (_directory, path) = file(&format!("seed-{seed}.toml"), &text);
-    let (by_seed, by_file) =
-        (sim(&["replay", &seed, "--json", "-"]), sim(&["replay", &path, "--json", "-"]));
-    let (seed, of_file) = (json(&by_seed.1), json(&by_file.1));
+    let by_seed = sim(&["replay", &seed, "--json", "-"]);
+    let by_file = sim(&["replay", &path, "--json", "-"]);
+    let seed = json(&by_seed.1);
+    let of_file = json(&by_file.1);
     assert_eq!((by_seed.0, by_file.0), (0, 0));
     assert_eq!((&seed["verdict"], &of_file["verdict"]), (&"clean".into(), &"clean".into()));
     assert_eq!((&seed["hash"], &seed["findings"]), (&of_file["hash"], &of_file["findings"]));
@@ -344,7 +345,8 @@ fn counters_and_notes_need_verbose() {
         (&["fuzz", "--seeds", "1"], "S9d"),
         (&["replay", &seed_with_miss()], "may_miss"),
     ] {
-        let (plain, verbose) = (sim(arguments).1, sim(&[arguments, &["--verbose"]].concat()).1);
+        let plain = sim(arguments).1;
+        let verbose = sim(&[arguments, &["--verbose"]].concat()).1;
         assert!(!plain.contains(detail) && verbose.contains(detail), "{arguments:?}");
         assert!(last_line(&verbose).contains("clean"), "{verbose}");
     }

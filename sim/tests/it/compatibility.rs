@@ -40,8 +40,8 @@ fn scenarios_load() {
 #[test]
 fn schemas_round_trip() {
     let rewrite = |text| lessor_sim::scenario::Scenario::parse("x", text).unwrap().to_toml();
-    let (two, three) =
-        (include_str!("../fixtures/scenario-2.toml"), include_str!("../fixtures/scenario-3.toml"));
+    let two = include_str!("../fixtures/scenario-2.toml");
+    let three = include_str!("../fixtures/scenario-3.toml");
     assert_same_scenario(&rewrite(two), two);
     assert_eq!(rewrite(three), three.replace("schema = 3", "schema = 4"));
     let four = include_str!("../fixtures/scenario-4.toml");
@@ -196,8 +196,8 @@ fn parse(json: &str) -> Value {
 fn assert_same_scenario(actual: &str, expected: &str) {
     let migrated =
         expected.replace("patience = ", "timeout = ").replace("piece = ", "chunk_size = ");
-    let (mut migrated, mut loaded): (Value, Value) =
-        (toml::from_str(&migrated).unwrap(), toml::from_str(actual).unwrap());
+    let mut migrated: Value = toml::from_str(&migrated).unwrap();
+    let mut loaded: Value = toml::from_str(actual).unwrap();
     let tuning = to_current_schema(&mut migrated);
     let deployment = loaded.as_object_mut().unwrap().remove("deployment").unwrap_or(json!({}));
     assert_includes(&deployment, &tuning, "deployment");
@@ -280,7 +280,8 @@ fn events_in(page: &str) -> String {
         if byte < 128 { byte } else { byte - 128 + 128 * varint(bytes) }
     }
     let data = page.split_once("id=\"data\"").unwrap().1.split(['>', '<']).nth(1).unwrap();
-    let (gzip, mut packed) = (BASE64_STANDARD.decode(data).unwrap(), Vec::new());
+    let gzip = BASE64_STANDARD.decode(data).unwrap();
+    let mut packed = Vec::new();
     flate2::read::GzDecoder::new(&gzip[..]).read_to_end(&mut packed).unwrap();
     let bytes = &mut &packed[..];
     let length = varint(bytes);

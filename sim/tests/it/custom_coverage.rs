@@ -16,7 +16,9 @@ struct HandleHost {
 impl Host for HandleHost {
     async fn run(&self, mut seat: Seat) -> Result<(), HostError> {
         let backend = seat.open_backend().await?;
-        let (config, runtime, log) = (seat.config(), seat.runtime(), seat.log()?);
+        let config = seat.config();
+        let runtime = seat.runtime();
+        let log = seat.log()?;
         let (handle, driver) = Driver::open(&config, runtime, backend, log).await?;
         seat.serve(handle);
         let driver = if self.tap { driver.observe(seat.tap()) } else { driver };

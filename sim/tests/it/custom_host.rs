@@ -38,7 +38,8 @@ impl Host for Port {
             let _ = sender.send((request, reply));
             async { answer.await.unwrap_or(Err(RequestError::Unknown)).map_err(CallError::Request) }
         });
-        let (runtime, config) = (seat.runtime(), seat.config());
+        let runtime = seat.runtime();
+        let config = seat.config();
         let mut table = Table { hasty: self.hasty, config, ..Table::default() };
         loop {
             tokio::select! {
@@ -207,7 +208,8 @@ struct Gossip;
 
 impl Host for Gossip {
     async fn run(&self, mut seat: Seat) -> Result<(), HostError> {
-        let (mut network, other) = (seat.network(), MemberId(3 - seat.member().0));
+        let mut network = seat.network();
+        let other = MemberId(3 - seat.member().0);
         let (sender, mut granted) = mpsc::unbounded_channel();
         let leases = Arc::new(Mutex::new(BTreeSet::new()));
         let known = leases.clone();

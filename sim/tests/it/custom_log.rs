@@ -62,7 +62,8 @@ impl OneLeader {
         }
         let mut bytes = vec![0; usize::try_from(disk.len()?)?];
         disk.read(0, &mut bytes)?;
-        let (mut entries, mut end) = (Vec::new(), 0);
+        let mut entries = Vec::new();
+        let mut end = 0;
         let mut rest = &bytes[..];
         while let Some((length, body)) = rest.split_first_chunk()
             && let Some((body, next)) = body.split_at_checked(u32::from_le_bytes(*length) as usize)
@@ -207,7 +208,8 @@ impl Log for OneLeader {
             }
             let is_lasting = self.leads && self.bug != Bug::Reelects;
             let again = if is_lasting { Instant::MAX } else { self.again };
-            let (runtime, network) = (&self.runtime, &mut self.network);
+            let runtime = &self.runtime;
+            let network = &mut self.network;
             match first(network.recv(), runtime.sleep_until(again)).await {
                 Some((from, bytes)) => self.take(from, &bytes),
                 None if self.leads => self.resign(),

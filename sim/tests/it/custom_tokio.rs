@@ -28,7 +28,8 @@ impl Host for Counter {
                 peer.write_all(&counts).await.unwrap();
             });
         } else {
-            let (listener, received) = (TcpListener::bind("0.0.0.0:7").await?, self.0.clone());
+            let listener = TcpListener::bind("0.0.0.0:7").await?;
+            let received = self.0.clone();
             tokio::spawn(async move {
                 while let Ok((mut peer, _)) = listener.accept().await {
                     let counts = peer.read_u16().await.unwrap().to_be_bytes();
@@ -63,7 +64,8 @@ fn host_has_tasks_sockets_and_files() {
         [[step]]\nat = '4s'\nrestart = { member = 1 }\n\
         [[step]]\nat = '8s'\ncrash = { member = 1, unsynced = 'drop' }\n\
         [[step]]\nat = '9s'\nrestart = { member = 1 }\n";
-    let (host, scenario) = (Counter::default(), Scenario::parse("lives.toml", text).unwrap());
+    let host = Counter::default();
+    let scenario = Scenario::parse("lives.toml", text).unwrap();
     let testbed = Testbed::new().on_tokio().host("own", host.clone());
     let report = testbed.replay(&scenario);
     assert_eq!(report.verdict(), Verdict::Clean, "{report:#?}");

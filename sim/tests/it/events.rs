@@ -31,8 +31,12 @@ fn validate(lines: &[Value]) -> Option<String> {
         return Some(format!("the header is {header}"));
     }
     let mut kinds = BTreeMap::new();
-    let (mut calls, mut messages, mut faults) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
-    let (mut before, mut open, mut commits) = (0, BTreeMap::new(), BTreeSet::new());
+    let mut calls = BTreeSet::new();
+    let mut messages = BTreeSet::new();
+    let mut faults = BTreeSet::new();
+    let mut before = 0;
+    let mut open = BTreeMap::new();
+    let mut commits = BTreeSet::new();
     for (position, event) in events.iter().enumerate() {
         let wrong = |what: &str| Some(format!("{what}: {event}"));
         let (Some(n), Some(t), Some(kind)) =
@@ -140,7 +144,8 @@ const SETTLED: u64 = 10_000_000_000;
 
 #[test]
 fn events_are_causally_ordered() {
-    let (mut read, mut mistakes) = (0, Vec::new());
+    let mut read = 0;
+    let mut mistakes = Vec::new();
     for seed in 0..seeds() {
         let scenario = lessor_sim::generate::generate(seed);
         if scenario.herds.iter().any(|herd| herd.leases > 200) {
@@ -196,7 +201,8 @@ fn all_event_fields_are_documented() {
     let mut kinds = BTreeSet::new();
     for seed in [3, 5, 17, 21, 36] {
         for event in &events(&lessor_sim::generate::generate(seed))[1..] {
-            let (kind, fields) = (event["k"].as_str().expect("it has one"), event.as_object());
+            let kind = event["k"].as_str().expect("it has one");
+            let fields = event.as_object();
             let mut rows = documented.get(kind).cloned().unwrap_or_default();
             if kind == "apply" {
                 rows.extend(&documented["agreed"]);
@@ -245,7 +251,9 @@ struct Liar;
 impl Host for Liar {
     async fn run(&self, mut seat: Seat) -> Result<(), HostError> {
         let backend = seat.open_backend().await?;
-        let (config, runtime, log) = (seat.config(), seat.runtime(), seat.log()?);
+        let config = seat.config();
+        let runtime = seat.runtime();
+        let log = seat.log()?;
         let (handle, driver) = Driver::open(&config, runtime, backend, log).await?;
         seat.serve(handle);
         Ok(driver.observe(Lies(seat.tap())).run().await?)
@@ -306,7 +314,8 @@ fn deviation_is_reported_in_place() {
     let events = events.lines().map(|line| serde_json::from_str(line).expect("it is JSON"));
     let events: Vec<Value> = events.collect();
     let find = |kind: &str| events.iter().find(|event| event["k"] == kind).expect("there is one");
-    let (deviates, judged) = (find("deviate"), find("judge"));
+    let deviates = find("deviate");
+    let judged = find("judge");
     assert_eq!(deviates["t"].as_u64().map(|t| t / 1_000_000_000), Some(5));
     assert_eq!(judged["c"], deviates["n"]);
     let last = judged["because"].as_array().and_then(|because| because.last());

@@ -11,7 +11,8 @@ use crate::events::with_lies;
 
 #[test]
 fn each_clause_has_a_fingerprint() {
-    let (mut report, mut figures) = (with_lies("8s"), Figures::default());
+    let mut report = with_lies("8s");
+    let mut figures = Figures::default();
     for clause in Clause::ALL {
         let deviation = Deviation { clause, expected: "y".into(), came: "x".into(), lease: None };
         report.violations[0].what = deviation.to_string();
@@ -63,8 +64,10 @@ fn missing_timer_names_its_work() {
         Ttl,
     };
 
-    let (config, mut state) = (Config::default(), StateAt::default());
-    let (id, ttl) = (LeaseId::new(7).unwrap(), Ttl::from_secs(5));
+    let config = Config::default();
+    let mut state = StateAt::default();
+    let id = LeaseId::new(7).unwrap();
+    let ttl = Ttl::from_secs(5);
     state.snapshot.leases.push(LeaseRecord { id, ttl, remaining: None });
     let mut specification = lessor_spec::Specification::new(&config, &state);
     let mut member = Member::new(&config, &state).unwrap();
@@ -93,7 +96,9 @@ fn repeats_are_folded() {
 
 #[test]
 fn retries_are_folded_until_a_result() {
-    let (sent, failed, done) = ("a: get", "a: get: not primary", "a: get: done");
+    let sent = "a: get";
+    let failed = "a: get: not primary";
+    let done = "a: get: done";
     assert_eq!(
         fold(&[sent, failed, "b: put", sent, failed, sent, done, failed]),
         [sent, "a: get: not primary (2 times until 4.000)", "b: put", sent, done, failed]

@@ -29,7 +29,9 @@ impl Host for InMemory {
         if self.fails {
             return Err("its file is unreadable".into());
         }
-        let (runtime, config, never_expires) = (seat.runtime(), seat.config(), self.never_expires);
+        let runtime = seat.runtime();
+        let config = seat.config();
+        let never_expires = self.never_expires;
         let mut lessor = Lessor::new(&config);
         lessor.promote(runtime.now(), Duration::ZERO);
         let state = Mutex::new((lessor, LogIndex(0)));

@@ -52,7 +52,8 @@ fn client_fault_excuses_no_member() {
         let report = Testbed::new().replay(&parse(&format!("{RAFT}{open}{steps}")));
         report.judged.by_id().find(|(id, _)| *id == "L13").unwrap().1
     };
-    let (calm, paused) = (checks(String::new()), checks((1..14).step_by(2).map(pause).collect()));
+    let calm = checks(String::new());
+    let paused = checks((1..14).step_by(2).map(pause).collect());
     assert!(
         calm > 0 && 2 * paused > calm,
         "{calm} checks without the pauses, and {paused} with them"

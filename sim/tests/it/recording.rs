@@ -28,7 +28,9 @@ struct RecordedHost {
 impl Host for RecordedHost {
     async fn run(&self, mut seat: Seat) -> Result<(), HostError> {
         let backend = seat.open_backend().await?;
-        let (config, runtime, log) = (seat.config(), seat.runtime(), seat.log()?);
+        let config = seat.config();
+        let runtime = seat.runtime();
+        let log = seat.log()?;
         let (handle, driver) = Driver::open(&config, runtime, backend, log).await?;
         seat.serve(handle);
         let recorder = Recorder {
@@ -127,7 +129,8 @@ fn diverges(report: &Report) -> bool {
 /// From the start or from any later file, which may begin in the middle of an operation.
 #[test]
 fn recordings_replay_identically() {
-    let (mut outputs, mut whole) = (0, 0);
+    let mut outputs = 0;
+    let mut whole = 0;
     for seed in 0..SEEDS {
         let scenario = generate(seed);
         let sound = is_sound(&scenario);
@@ -206,7 +209,8 @@ fn rewritten(
     begun: Option<Begin>,
     mut change: impl FnMut(&mut MemberInput),
 ) -> Vec<u8> {
-    let (mut writer, mut member) = (Writer::new(), None);
+    let mut writer = Writer::new();
+    let mut member = None;
     for record in Reader::new(file).unwrap() {
         match record {
             Record::Start(start) => {

@@ -145,7 +145,8 @@ fn comments_do_not_affect_trace() {
 /// The example scenario of docs/reference/scenarios.md parses and passes.
 #[test]
 fn documented_scenario_passes() {
-    let text = std::fs::read_to_string(root().join("docs/reference/scenarios.md")).expect("it exists");
+    let text =
+        std::fs::read_to_string(root().join("docs/reference/scenarios.md")).expect("it exists");
     let (_, behind) = text.split_once("## A scenario\n\n```toml\n").expect("it has an example");
     let (example, _) = behind.split_once("```").expect("the example ends");
     assert_eq!(verdict_of(example), (Verdict::Clean, Vec::new()));

@@ -86,8 +86,8 @@ fn first_step_truncates_after_failure() {
         [[expect]]\nat = \"2s\"\nleases = 0\n\
         [[step]]\nat = \"50s\"\nkill = { member = 1 }\n\
         [[expect]]\nat = \"40s\"\nleases = 0\n";
-    let (scenario, changes) =
-        (Scenario::parse("late.toml", text).unwrap(), RefCell::new(Vec::new()));
+    let scenario = Scenario::parse("late.toml", text).unwrap();
+    let changes = RefCell::new(Vec::new());
     let note = |best: &Scenario| changes.borrow_mut().push((best.steps.len(), best.duration));
     shrink(&Testbed::new(), &scenario, "expectation", &unlimited(), note);
     assert_eq!(changes.borrow()[0], (1, Duration::from_secs(3)));

@@ -157,7 +157,8 @@ fn long_run_bytes_per_event() {
     let options = Options { events: Some(detail), ..Options::default() };
     let report = Testbed::new().replay_with(&scenario, &options);
     let page = picture(&report.events.expect("events were requested"));
-    let (bytes, events) = (page.len() as u64, report.trace.events());
+    let bytes = page.len() as u64;
+    let events = report.trace.events();
     println!("{bytes} bytes for {events} events");
     assert!(events > 10_000, "only {events}");
     // The budget is 4 MB for 250,000 events; the page itself takes 80 kB.

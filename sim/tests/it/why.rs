@@ -34,13 +34,16 @@ fn deciding_moment_is_deterministic() {
 
 #[test]
 fn continuation_diverges_at_fork() {
-    let (testbed, scenario) = (Testbed::new(), generate(5));
+    let testbed = Testbed::new();
+    let scenario = generate(5);
     let at = scenario.duration / 2;
     let fork = |seed| {
         let options = Options { fork: Some(Fork { at, seed }), ..Options::default() };
         testbed.replay_with(&scenario, &options).trace
     };
-    let (run, one, other) = (testbed.replay(&scenario).trace, fork(1), fork(2));
+    let run = testbed.replay(&scenario).trace;
+    let one = fork(1);
+    let other = fork(2);
     let before = |trace: &Trace| -> Vec<String> {
         let lines = trace.lines().iter().filter(|line| line.at <= at);
         lines.map(ToString::to_string).collect()
@@ -57,8 +60,10 @@ fn cancelled_moment_is_not_reported() {
     let text =
         "schema = 1\nstore = \"memory\"\nduration = \"2s\"\n[[expect]]\nat = \"1s\"\nleases = 9\n";
     let scenario = Scenario::parse("tale.toml", text).expect("it is well-formed");
-    let (cancel, replays) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU32::new(0)));
-    let (flag, opened) = (cancel.clone(), replays.clone());
+    let cancel = Arc::new(AtomicBool::new(false));
+    let replays = Arc::new(AtomicU32::new(0));
+    let flag = cancel.clone();
+    let opened = replays.clone();
     let testbed = Testbed::new().backend("memory", move |_| {
         flag.store(opened.fetch_add(1, Ordering::Relaxed) > 0, Ordering::Relaxed);
         Ok(MemoryBackend::default())

@@ -33,7 +33,8 @@ pub(crate) struct Permit {
 impl Admission {
     pub(crate) fn new(max_streams: usize) -> Self {
         let pool = |max_calls| Arc::new(Pool { max_calls, calls: 0.into(), bytes: 0.into() });
-        let (short, admin) = (MAX_CALLS.get(), MAX_ADMIN_CALLS.get());
+        let short = MAX_CALLS.get();
+        let admin = MAX_ADMIN_CALLS.get();
         Self {
             pools: [short, short, max_streams, max_streams, admin].map(pool),
             unsent_bytes: Arc::default(),
@@ -46,7 +47,8 @@ impl Admission {
     }
 
     pub(crate) fn admit(&self, class: Class, budget: &Arc<Budget>) -> Result<Permit, Status> {
-        let (pool, budget) = (self.pools[class as usize].clone(), budget.clone());
+        let pool = self.pools[class as usize].clone();
+        let budget = budget.clone();
         let permit = Permit { class, pool, budget, bytes: 0.into() };
         let Pool { calls, max_calls, .. } = &*permit.pool;
         match class {
@@ -82,7 +84,8 @@ impl Permit {
     pub(crate) fn charge(&self, bytes: usize) -> Result<(), Status> {
         let add = |sum: &AtomicUsize| sum.fetch_add(bytes, Ordering::Relaxed) + bytes;
         add(&self.bytes);
-        let (all, own) = (add(&self.pool.bytes), add(&self.budget.received[self.class as usize]));
+        let all = add(&self.pool.bytes);
+        let own = add(&self.budget.received[self.class as usize]);
         let limit = MAX_RECEIVED_BYTES.get();
         if all <= limit && own <= limit / 2 { Ok(()) } else { Err(too_many_requests()) }
     }

@@ -74,7 +74,8 @@ impl Budget {
     /// Returns the unsent bytes once the connection has stalled.
     pub(crate) async fn stalled(&self) -> usize {
         loop {
-            let (had_room, before) = (self.has_room(), self.written.load(Ordering::Relaxed));
+            let had_room = self.has_room();
+            let before = self.written.load(Ordering::Relaxed);
             tokio::time::sleep(stall_timeout()).await;
             let written = self.written.load(Ordering::Relaxed).wrapping_sub(before);
             if !had_room && !self.has_room() && written < large_bytes() {

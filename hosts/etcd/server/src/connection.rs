@@ -59,7 +59,9 @@ pub(crate) async fn serve(
         .keep_alive_timeout(pings.unwrap_or_default().1);
     let budget = service.admission.connection();
     let respond = service_fn(|request: Request<Incoming>| {
-        let (service, budget, interceptor) = (service.clone(), budget.clone(), interceptor.clone());
+        let service = service.clone();
+        let budget = budget.clone();
+        let interceptor = interceptor.clone();
         let request = request
             .map(|body| Body::new(body.map_err(|error| Status::cancelled(error.to_string()))));
         async move {

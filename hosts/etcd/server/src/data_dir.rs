@@ -41,7 +41,8 @@ impl DataDir {
     }
 
     pub(crate) fn read(&self, name: &str) -> Result<Option<String>, String> {
-        let (path, mut bytes) = (self.path.join(name), Vec::new());
+        let path = self.path.join(name);
+        let mut bytes = Vec::new();
         match self.files.read(&path).and_then(|mut file| file.read_to_end(&mut bytes)) {
             Ok(_) => Ok(Some(String::from_utf8_lossy(&bytes).into())),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),

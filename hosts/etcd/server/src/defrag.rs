@@ -49,7 +49,9 @@ pub(crate) async fn run(service: &Service) -> Result<Result<(), String>, Failure
     let replica = engine.node.pause(DRAIN_TIMEOUT).await;
     engine.stop().await?;
 
-    let (files, raft, retained) = (config.platform.files(), config.raft.clone(), replica.clone());
+    let files = config.platform.files();
+    let raft = config.raft.clone();
+    let retained = replica.clone();
     let compacted = service.blocking(move || {
         let _reserved = reserved;
         compact(&*files, &raft, retained).map_err(|error| {

@@ -56,8 +56,8 @@ impl Engine {
             if info.has_log || config.keeps_revision {
                 store
             } else {
-                let (now, is_alone) =
-                    (config.platform.unix_micros(), config.raft.members.len() == 1);
+                let now = config.platform.unix_micros();
+                let is_alone = config.raft.members.len() == 1;
                 let least = config.min_revision;
                 store.advancing_with(Box::new(move |stored, index| {
                     revision::after_recovery(stored, index.0, now, is_alone).max(least)
@@ -78,7 +78,8 @@ impl Engine {
         let (handle, group, backups) =
             open_on(config.platform.clone(), config.raft.clone(), wrap).await?;
         self.node.resume(handle.clone());
-        let (node, closing) = (self.node.clone(), self.closing.clone());
+        let node = self.node.clone();
+        let closing = self.closing.clone();
         Ok(Self { node, group, replica: replica.clone(), closing, handle, backups: Some(backups) })
     }
 

@@ -25,7 +25,8 @@ type Replies = BTreeMap<MemberId, io::Result<Roster>>;
 
 /// Replaces the IDs in the configuration, which come from names, by the actual ones.
 pub(crate) async fn resolve(config: &mut Config) -> Result<(), Failure> {
-    let (first, path) = (config.raft.member, config.directory().join(FILE));
+    let first = config.raft.member;
+    let path = config.directory().join(FILE);
     let id = if config.data_dir.has(STORE)? {
         if config.data_dir.has(JOINING)? && config.raft.members.len() > 1 {
             config.raft.joins = true;
@@ -47,7 +48,9 @@ pub(crate) async fn resolve(config: &mut Config) -> Result<(), Failure> {
         let address = config.raft.members.remove(&first).expect("the list has this member");
         config.raft.members.insert(id, address);
         config.raft.joins |= config.raft.members.len() > 1;
-        (config.raft.member, config.node.member, config.own.id) = (id, id, id.0);
+        config.raft.member = id;
+        config.node.member = id;
+        config.own.id = id.0;
     }
     Ok(())
 }
@@ -59,7 +62,8 @@ pub(crate) fn explain(config: &Config, error: &OpenError) -> Option<String> {
     else {
         return None;
     };
-    let (name, path) = (&config.own.name, config.directory().join(FILE));
+    let name = &config.own.name;
+    let path = config.directory().join(FILE);
     let path = path.display();
     match cause.downcast_ref()? {
         RaftError::WrongMember { stored, .. } if is_replacement_id(*stored) => Some(format!(
@@ -92,7 +96,8 @@ pub(crate) async fn check_token(config: &Config, roster: &Roster) -> Result<(), 
 /// Asks the other members what they know of this one, whose data directory is empty.
 async fn discover(config: &mut Config) -> Result<MemberId, Failure> {
     let raft = &config.raft;
-    let (first, address) = (raft.member, raft.members[&raft.member].clone());
+    let first = raft.member;
+    let address = raft.members[&raft.member].clone();
     let mut has_warned = false;
     let (roster, replies) = loop {
         let replies = ask_others(config).await;

@@ -98,7 +98,8 @@ impl Running {
 
     /// `ended` is why it stops. An error of the engine takes precedence.
     pub(crate) async fn stop(&self, ended: Result<(), Failure>) -> Result<(), Failure> {
-        let (service, directory) = (&self.service, &self.service.config.data_dir);
+        let service = &self.service;
+        let directory = &self.service.config.data_dir;
         let stopped = service.stop().await;
         if !service.engine().has_data_dir() {
             return stopped.map_err(Failure::from).and(ended);

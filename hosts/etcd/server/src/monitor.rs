@@ -37,7 +37,8 @@ pub(crate) async fn run(service: &Service, engine: &Engine) -> Result<(), Failur
 }
 
 async fn follow_status(service: &Service, engine: &Engine) -> Result<(), Failure> {
-    let (mut leaderless, election) = (Duration::ZERO, service.config.election_timeout());
+    let mut leaderless = Duration::ZERO;
+    let election = service.config.election_timeout();
     while let (changed, Ok(status)) = (engine.group.role_changed(), engine.group.status().await) {
         let has_leader = status.leader.is_some();
         leaderless = if has_leader { Duration::ZERO } else { leaderless + STATUS_INTERVAL };
@@ -110,7 +111,8 @@ async fn probe(service: &Service, engine: &Engine) -> Infallible {
 
 /// The cluster has accepted this member and its token, so later starts need no flag for either.
 async fn note_first_health(config: &Config) {
-    let (directory, token) = (config.data_dir.clone(), config.raft.group.clone());
+    let directory = config.data_dir.clone();
+    let token = config.raft.group.clone();
     let save = move || {
         let saved = directory.save_token(&token).and_then(|()| directory.set(JOINING, None));
         saved.unwrap_or_else(|error| warn!("{error}"));
@@ -129,8 +131,8 @@ async fn compact(service: &Service, engine: &Engine) -> Infallible {
         return std::future::pending().await;
     };
     loop {
-        let (status, revision) =
-            (service.status(), engine.node.header().unwrap_or_default().revision);
+        let status = service.status();
+        let revision = engine.node.header().unwrap_or_default().revision;
         if let Some(target) = compactor.handle_tick(revision)
             && status.leader == Some(status.member)
             && engine.node.usage().await.is_ok_and(|usage| usage.compacted < target)

@@ -37,7 +37,8 @@ impl RenewDeadlines {
         if voters.len() <= 2 && voters.contains(&roster.member) {
             return None;
         }
-        let (mut ttls, mut after) = (BTreeMap::new(), None);
+        let mut ttls = BTreeMap::new();
+        let mut after = None;
         let list = async {
             while let Ok(mut page) =
                 engine.handle.leases(LeaseOrder::Id, after.take(), knobs::LISTED_LEASES.get()).await

@@ -129,7 +129,8 @@ fn with_lease(lease: i64) -> String {
 
 /// Up to three, and how many more there are.
 fn list(all: impl ExactSizeIterator<Item = String>, empty: &str) -> String {
-    let (count, shown) = (all.len(), Vec::from_iter(all.take(3)).join(", "));
+    let count = all.len();
+    let shown = Vec::from_iter(all.take(3)).join(", ");
     match count {
         0 => empty.to_owned(),
         1..=3 => shown,

@@ -139,7 +139,8 @@ pub(crate) struct History {
 impl History {
     pub(crate) fn new(compacted: i64) -> Self {
         let (keys, changes, live, totals) = Default::default();
-        let (just_compacted, erased) = ((compacted, Vec::new()), Erased::new(compacted));
+        let just_compacted = (compacted, Vec::new());
+        let erased = Erased::new(compacted);
         Self { keys, changes, live, compacted, just_compacted, erased, totals }
     }
 
@@ -329,7 +330,8 @@ impl History {
             "cannot compact to {revision}"
         );
         self.just_compacted = self.recent_events(revision);
-        let (before, mut dropped) = (std::mem::replace(&mut self.compacted, revision), Vec::new());
+        let before = std::mem::replace(&mut self.compacted, revision);
+        let mut dropped = Vec::new();
         let mut erased = Vec::new();
         let passed = self.changes.iter().take_while(|it| it.revision <= revision);
         for Logged { key, .. } in passed.filter(|it| it.freed(before, revision) > 0) {
@@ -361,15 +363,19 @@ impl History {
     /// Skips to a later revision, compacts there, and returns the dropped versions.
     pub(super) fn advance(&mut self, revision: i64) -> Vec<Position> {
         assert!(revision > self.revision(), "cannot advance to {revision}");
-        (self.compacted, self.erased) = (revision, Erased::new(revision));
-        (self.changes, self.just_compacted) = (VecDeque::new(), (revision, Vec::new()));
+        self.compacted = revision;
+        self.erased = Erased::new(revision);
+        self.changes = VecDeque::new();
+        self.just_compacted = (revision, Vec::new());
         self.prune()
     }
 
     /// Where a compaction leaves at most so many dead bytes, or else the last revision. It goes in steps of eight
     /// changes, which is part of the format.
     pub(super) fn compaction_for(&self, dead_bytes: u64) -> i64 {
-        let (mut revision, mut first, mut dead) = (self.compacted, 0, self.dead_bytes());
+        let mut revision = self.compacted;
+        let mut first = 0;
+        let mut dead = self.dead_bytes();
         while dead > dead_bytes && revision < self.revision() {
             let step = self.changes.get(first + 8).map_or(self.revision(), |it| it.revision);
             let reached = step.max(revision + 1);
@@ -383,9 +389,11 @@ impl History {
     }
 
     fn recent_events(&self, until: i64) -> (i64, Vec<Event>) {
-        let (recent_changes, recent_bytes) =
-            (knobs::RECENT_CHANGES.get(), knobs::RECENT_BYTES.get());
-        let (mut from, mut events, mut bytes) = (self.compacted, Vec::new(), 0);
+        let recent_changes = knobs::RECENT_CHANGES.get();
+        let recent_bytes = knobs::RECENT_BYTES.get();
+        let mut from = self.compacted;
+        let mut events = Vec::new();
+        let mut bytes = 0;
         for (index, change) in self.changes.range(..self.first_change(until)).enumerate().rev() {
             if bytes > recent_bytes || self.changes.len() - index > recent_changes {
                 from = change.revision + 1;

@@ -147,8 +147,8 @@ impl KeySpace {
     /// Deletes the lease's keys in one revision.
     pub(crate) fn handle_revoked(&mut self, lease: i64) {
         self.leases.remove(&lease);
-        let (keys, revision) =
-            (Vec::from_iter(self.history.attached(lease).cloned()), self.history.revision() + 1);
+        let keys = Vec::from_iter(self.history.attached(lease).cloned());
+        let revision = self.history.revision() + 1;
         txn::delete_keys(&mut self.history, revision, &keys);
         self.rows.save_changes(&self.history, revision);
     }
@@ -214,7 +214,8 @@ impl KeySpace {
     }
 
     fn txn(&mut self, txn: &TxnRequest, quota: u64) -> Result<TxnResponse, Refusal> {
-        let (revision, bytes) = (self.history.revision(), self.live_bytes());
+        let revision = self.history.revision();
+        let bytes = self.live_bytes();
         let mut result = txn::write(&mut self.history, &self.leases, txn);
         if result.is_ok() && self.live_bytes() > bytes {
             self.refused_at = (self.live_bytes() > live_limit(quota)).then_some(bytes);
@@ -283,7 +284,8 @@ impl KeySpace {
     }
 
     fn save_meta(&mut self) {
-        let (compacted, members) = (self.history.compacted(), self.members.clone());
+        let compacted = self.history.compacted();
+        let members = self.members.clone();
         let meta = Meta { format: FORMAT, compacted, cluster_id: self.cluster_id, members };
         self.rows.save_meta(&meta);
     }

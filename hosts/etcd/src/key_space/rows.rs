@@ -45,7 +45,8 @@ impl Rows {
             format!("the key space is corrupt ({why}); replace this member, or restore a backup")
         };
         let malformed = |error: prost::DecodeError| corrupt(&error);
-        let (mut meta, mut rows) = (Meta::default(), Self::default());
+        let mut meta = Meta::default();
+        let mut rows = Self::default();
         let mut history = History::new(-1);
         while !bytes.is_empty() {
             let row = Row::decode_length_delimited(&mut bytes).map_err(malformed)?;
@@ -72,7 +73,8 @@ impl Rows {
         }
         rows.discard(history.prune());
         if meta.format == FORMAT && rows.digest != Some(history.digest()) {
-            let (stored, found) = (rows.digest.unwrap_or_default(), history.digest());
+            let stored = rows.digest.unwrap_or_default();
+            let found = history.digest();
             return Err(corrupt(&format_args!("digest {found:016x}, expected {stored:016x}")));
         }
         Ok(Loaded { meta, history, rows })
@@ -82,12 +84,15 @@ impl Rows {
     pub(super) fn save_changes(&mut self, history: &History, revision: i64) {
         let mut changes = history.log_from(revision).peekable();
         while let Some(logged @ Logged { key, .. }) = changes.next() {
-            let (at, mut change) = (logged.at(), Change { key: key.to_vec(), ..Change::default() });
+            let at = logged.at();
+            let mut change = Change { key: key.to_vec(), ..Change::default() };
             self.changed.push((at.revision, key.clone()));
             if !logged.is_deletion {
                 let Version { created, number, lease, value, .. } = history.version(logged);
-                (change.create_revision, change.version) = (*created, *number);
-                (change.lease, change.value) = (*lease, value.to_vec());
+                change.create_revision = *created;
+                change.version = *number;
+                change.lease = *lease;
+                change.value = value.to_vec();
             }
             let mut bytes = key.len();
             while logged.is_deletion

@@ -61,16 +61,20 @@ impl Table {
 /// A member that restarts or installs a snapshot must decide as the others do, also on the quota and on compaction.
 #[test]
 fn a_key_space_loaded_from_its_rows_behaves_like_the_original() {
-    let (mut space, mut table) = (load(&[], BTreeSet::new()).unwrap(), Table::default());
+    let mut space = load(&[], BTreeSet::new()).unwrap();
+    let mut table = Table::default();
     table.write(&space.take_rows().0);
-    let (mut random, mut refusals) = (1_u32, BTreeSet::new());
+    let mut random = 1_u32;
+    let mut refusals = BTreeSet::new();
     let mut below = |bound: u16| {
         random = random.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
         u16::try_from(random >> 16).unwrap() % bound
     };
     for _ in 0..3_000 {
         let mut loaded = load(&table.read(), space.leases.clone()).unwrap();
-        let (choice, key, lease) = (below(20), below(40).to_string(), i64::from(below(3)));
+        let choice = below(20);
+        let key = below(40).to_string();
+        let lease = i64::from(below(3));
         let command = match below(12) {
             0 => Kind::Compact(CompactionRequest {
                 revision: space.history.revision() - lease,
@@ -157,7 +161,8 @@ fn a_newer_format_is_refused() {
 
 #[test]
 fn a_lost_or_altered_row_is_refused() {
-    let (mut space, mut table) = (load(&[], BTreeSet::new()).unwrap(), Table::default());
+    let mut space = load(&[], BTreeSet::new()).unwrap();
+    let mut table = Table::default();
     for request in [put("a", 1, 0), put("b", 1, 0), delete("a", "c"), put("a", 2, 0)] {
         run(&mut space, [request]);
     }
@@ -180,7 +185,8 @@ fn a_lost_or_altered_row_is_refused() {
 #[test]
 fn a_large_revoke_writes_few_rows_and_its_compaction_is_spread_over_commits() {
     lessor::knobs::set([(knobs::REMOVED_ROWS.name.to_owned(), 7)].into());
-    let (mut space, mut table) = (KeySpace::load(&[], [7].into()).unwrap(), Table::default());
+    let mut space = KeySpace::load(&[], [7].into()).unwrap();
+    let mut table = Table::default();
     let puts = txn((0..100).rev().map(|key| put(&key.to_string(), 1, 7)));
     space.handle_command(Kind::Txn(puts), 1 << 30, Cause::Request);
     table.write(&space.take_rows().0);
@@ -207,7 +213,8 @@ fn a_large_revoke_writes_few_rows_and_its_compaction_is_spread_over_commits() {
 
 #[test]
 fn an_advanced_key_space_keeps_its_keys_and_no_history() {
-    let (mut space, mut table) = (load(&[], BTreeSet::new()).unwrap(), Table::default());
+    let mut space = load(&[], BTreeSet::new()).unwrap();
+    let mut table = Table::default();
     for request in [put("a", 1, 0), put("b", 1, 0), delete("b", "")] {
         run(&mut space, [request]);
     }
@@ -243,7 +250,8 @@ fn transactions_are_limited_in_length_depth_and_size() {
 
 #[test]
 fn the_lease_for_read_indexes_takes_no_key() {
-    let (mut space, lease) = (KeySpace::new(), READ_INDEX.lease().get());
+    let mut space = KeySpace::new();
+    let lease = READ_INDEX.lease().get();
     space.handle_granted(lease);
     assert_eq!(run(&mut space, [put("a", 1, lease)]), Refusal::LeaseNotFound);
 }

@@ -34,7 +34,8 @@ pub(super) fn write(
     leases: &BTreeSet<i64>,
     txn: &TxnRequest,
 ) -> Result<TxnResponse, Refusal> {
-    let (before, mut budget) = (latest(history), Budget::for_write(history));
+    let before = latest(history);
+    let mut budget = Budget::for_write(history);
     let branch = Branch::choose(before, txn, &mut budget)?;
     branch.check(before, leases)?;
     let mut writer = Writer { revision: before.revision + 1, history, budget };
@@ -161,7 +162,8 @@ impl Writer<'_> {
     }
 
     fn delete(&mut self, delete: &DeleteRangeRequest) -> Result<DeleteRangeResponse, Refusal> {
-        let (mut keys, mut response) = (Vec::new(), DeleteRangeResponse::default());
+        let mut keys = Vec::new();
+        let mut response = DeleteRangeResponse::default();
         for entry in self.history.scan(KeyRange::new(&delete.key, &delete.range_end), self.revision)
         {
             self.budget.visit()?;

@@ -36,8 +36,8 @@ fn validate_level(
     txn.success.iter().chain(&txn.failure).try_for_each(|operation| match &operation.request {
         Some(Request::RequestRange(range)) => {
             require(!range.key.is_empty(), Error::EmptyKey)?;
-            let (order, target) =
-                (SortOrder::try_from(range.sort_order), SortTarget::try_from(range.sort_target));
+            let order = SortOrder::try_from(range.sort_order);
+            let target = SortTarget::try_from(range.sort_target);
             require(order.is_ok() && target.is_ok(), Error::InvalidSort)
         }
         Some(Request::RequestPut(put)) => validate_put(put),
@@ -76,7 +76,8 @@ impl<'a> Writes<'a> {
         }
         for request in requests() {
             if let Request::RequestTxn(nested) = request {
-                let (success, failure) = (Self::of(&nested.success)?, Self::of(&nested.failure)?);
+                let success = Self::of(&nested.success)?;
+                let failure = Self::of(&nested.failure)?;
                 success.puts.union(&failure.puts).try_for_each(|key| writes.put(key))?;
                 writes.deletes.extend(success.deletes.into_iter().chain(failure.deletes));
             }

@@ -95,7 +95,8 @@ impl<'a> View<'a> {
         // As in etcd 3.5, a sort target without an order sorts only the first keys.
         let needs_all = request.sort_order() != SortOrder::None || has_filter(request);
         let wanted = if needs_all { usize::MAX } else { limit.saturating_add(1) };
-        let (mut found, mut count) = (Vec::new(), 0);
+        let mut found = Vec::new();
+        let mut count = 0;
         for entry in self.history.scan(KeyRange::new(&request.key, &request.range_end), revision) {
             budget.visit()?;
             let Some((key, version)) = entry else { continue };

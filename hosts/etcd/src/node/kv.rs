@@ -127,7 +127,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_lagging_member_does_not_call_a_large_read_invalid() {
-        let (config, store) = (lessor::Config::default(), MemoryBackend::new());
+        let config = lessor::Config::default();
+        let store = MemoryBackend::new();
         let opened = Driver::open(&config, TokioRuntime::new(), store, LocalLog::new());
         let (handle, driver) = opened.await.unwrap();
         tokio::spawn(driver.run());

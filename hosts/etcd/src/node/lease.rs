@@ -24,10 +24,11 @@ impl Node {
         if !self.read(|_, space| space.has_room_for_lease(self.0.settings.quota)).await? {
             return Err(Error::NoSpace);
         }
-        let (id, ttl) =
-            (LeaseId::new(request.id), Ttl::from_secs(request.ttl.try_into().unwrap_or(0)));
+        let id = LeaseId::new(request.id);
+        let ttl = Ttl::from_secs(request.ttl.try_into().unwrap_or(0));
         let granted = self.retry_write(|handle| async move { handle.grant(id, ttl).await }).await?;
-        let (id, ttl) = (granted.id.get(), seconds(granted.ttl.into()));
+        let id = granted.id.get();
+        let ttl = seconds(granted.ttl.into());
         Ok(LeaseGrantResponse { header: self.header(), id, ttl, error: String::new() })
     }
 
@@ -106,8 +107,8 @@ impl Node {
                 )
                 .await?;
             if let Response::TimeToLive(Some(found)) = found {
-                (response.ttl, response.granted_ttl) =
-                    (seconds(found.remaining), seconds(found.record.ttl.into()));
+                response.ttl = seconds(found.remaining);
+                response.granted_ttl = seconds(found.record.ttl.into());
                 response.keys = keys;
             }
         }

@@ -93,7 +93,8 @@ impl Node {
         let own = (Key::from(&waiter.key[..]), waiter.created);
         loop {
             self.sync().await?;
-            let (copy, wanted) = (queue.clone(), own.clone());
+            let copy = queue.clone();
+            let wanted = own.clone();
             let turn = self.read_range(queue.range(), move |view| {
                 (view.revision, written_at(view, &wanted), copy.before(view, wanted.1))
             });
@@ -103,8 +104,8 @@ impl Node {
                 (written, None) if written == waiter.written => return Ok(revision),
                 (_, None) => return waiter.take_back().await,
             };
-            let (keys, mut waits) =
-                ([&own, &previous].map(|(key, _)| KeyRange::new(key, &[])), true);
+            let keys = [&own, &previous].map(|(key, _)| KeyRange::new(key, &[]));
+            let mut waits = true;
             while waits {
                 self.0.replica.wait_for_change(&keys, revision).await?;
                 let both_exist = |view: View<'_>| {

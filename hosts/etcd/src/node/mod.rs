@@ -207,7 +207,8 @@ impl Node {
             .handle
             .executor()
             .timeout(self.limits().request_timeout, self.0.blocking_reads.clone().acquire_owned());
-        let (turn, replica) = (turn.await.ok_or(Error::TooManyRequests)?, self.0.replica.clone());
+        let turn = turn.await.ok_or(Error::TooManyRequests)?;
+        let replica = self.0.replica.clone();
         TokioRuntime::new().run_blocking(move || (replica.read_blocking(read), turn).0).await
     }
 

@@ -13,7 +13,8 @@ impl Node {
         &self,
         mut request: Request,
     ) -> Result<Result<Response, RequestError>, Rejection> {
-        let (hidden, quota) = (READ_INDEX.lease(), self.0.settings.quota);
+        let hidden = READ_INDEX.lease();
+        let quota = self.0.settings.quota;
         if request.lease() == Some(hidden) {
             let why = format!("lease {hidden} is the server's own; use another ID");
             return Err(Rejection::new(RejectionKind::Forbidden, why));

@@ -18,7 +18,8 @@ impl Node {
     /// outlives its store, for the next engine on the same file. Only for `lessor-server`; not a stable API.
     #[doc(hidden)]
     pub async fn pause(&self, timeout: Duration) -> Replica {
-        let (handle, executor) = (&self.0.handle, self.0.handle.executor());
+        let handle = &self.0.handle;
+        let executor = self.0.handle.executor();
         handle.state().is_paused = true;
         let drained = async {
             while Arc::strong_count(&handle.state().current) > 1 {

@@ -47,7 +47,8 @@ struct WatchStream {
 impl WatchStream {
     async fn next(&mut self) -> Result<WatchResponse, Error> {
         let Self { node, requests, watches, progress_at } = self;
-        let (replica, executor) = (&node.0.replica, node.0.handle.executor());
+        let replica = &node.0.replica;
+        let executor = node.0.handle.executor();
         let mut wanted = Some(0);
         loop {
             if let Some(response) = watches.poll_response() {

@@ -101,7 +101,9 @@ impl<B: Backend> KeyStore<B> {
         stored: &Stored,
         change: impl FnOnce(&mut KeySpace),
     ) -> Result<(), BackendError> {
-        let (applied, digest, mut space) = (stored.applied, stored.digest, self.replica.lock());
+        let applied = stored.applied;
+        let digest = stored.digest;
+        let mut space = self.replica.lock();
         change(&mut space);
         let changes = vec![rows(applied, space.take_all_rows())];
         let transaction = Transaction { after: applied, applied, digest, reset: false, changes };
@@ -138,7 +140,9 @@ impl<B: Backend> KeyStore<B> {
             let Change::Write(Write::PutItem(item, _)) = change else { return None };
             Some(item.clone())
         });
-        let (applied, leases, items) = (snapshot.applied, leases.collect(), Vec::from_iter(items));
+        let applied = snapshot.applied;
+        let leases = leases.collect();
+        let items = Vec::from_iter(items);
         self.flush()?;
         self.inner.commit(snapshot)?;
         self.reload(applied, leases, items)
@@ -151,8 +155,9 @@ impl<B: Backend> KeyStore<B> {
         self.replies = run(&self.replica, &mut space, &transaction.changes)?;
         transaction.changes.retain(|change| !matches!(change, Change::Host(..)));
         let mut transaction = merge(self.unstored.take(), transaction);
-        let (applied, revision, (payload, changed)) =
-            (transaction.applied, space.history().revision(), space.take_rows());
+        let applied = transaction.applied;
+        let revision = space.history().revision();
+        let (payload, changed) = space.take_rows();
         if !payload.is_empty() {
             transaction.changes.push(rows(applied, payload));
         }
@@ -249,7 +254,8 @@ impl<B: Backend> Backend for KeyStore<B> {
         if !self.is_loaded {
             self.load()?;
         }
-        let (after, stored) = (transaction.after, self.replica.applied());
+        let after = transaction.after;
+        let stored = self.replica.applied();
         if after != stored {
             return Err(BackendError::OutOfOrder { after, stored });
         }
@@ -270,7 +276,8 @@ impl<B: Backend> Backend for KeyStore<B> {
             let changes = transaction.changes.iter().filter(|it| !matches!(it, Change::Host(..)));
             let rest = Transaction { changes: changes.cloned().collect(), ..*transaction };
             self.unstored = Some(merge(self.unstored.take(), rest));
-            let (revision, changed) = (space.history().revision(), space.take_changed());
+            let revision = space.history().revision();
+            let changed = space.take_changed();
             self.replica.unlock(space);
             self.replica.publish(transaction.applied, revision, Some(&changed));
         } else {

@@ -130,7 +130,8 @@ impl Replica {
         ranges: &[KeyRange<'_>],
         seen: i64,
     ) -> Result<i64, Error> {
-        let (mut subscriber, mut quiet) = (self.subscriber(), seen);
+        let mut subscriber = self.subscriber();
+        let mut quiet = seen;
         if ranges.iter().zip(0..).all(|(range, token)| subscriber.subscribe(token, *range, seen)) {
             quiet = loop {
                 self.check_open()?;

@@ -48,7 +48,8 @@ impl HostTables for Tables {
         };
         for entry in table.iter()? {
             let (position, value) = entry?;
-            let ((revision, sequence), value) = (position.value(), Some(value.value().to_vec()));
+            let (revision, sequence) = position.value();
+            let value = Some(value.value().to_vec());
             out.write_all(&Row { revision, sequence, value }.encode_length_delimited_to_vec())?;
         }
         Ok(())
@@ -65,7 +66,8 @@ impl HostTables for Tables {
 }
 
 fn write_rows(write: &WriteTransaction, rows: &mut dyn BufRead) -> Result<(), Error> {
-    let (mut table, mut buffer) = (write.open_table(KEYS)?, Vec::new());
+    let mut table = write.open_table(KEYS)?;
+    let mut buffer = Vec::new();
     while !rows.fill_buf()?.is_empty() {
         let Row { revision, sequence, value } = read_row(rows, &mut buffer)?;
         match value {

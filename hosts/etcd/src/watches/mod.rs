@@ -142,7 +142,8 @@ impl Watches {
     pub(crate) fn advance(&mut self, view: View<'_>) -> Polled {
         for (id, revision) in self.subscriber.take_fired() {
             let watch = self.watches.get_mut(&id).expect("a removed watch is unsubscribed");
-            (watch.next, watch.is_idle) = (watch.next.max(revision), false);
+            watch.next = watch.next.max(revision);
+            watch.is_idle = false;
             self.active.insert(id);
         }
         let mut budget = CHANGES_PER_POLL.get();
@@ -200,7 +201,8 @@ impl Watches {
             return Err("mvcc: watcher range is empty".to_owned());
         }
         if self.bytes + size_of(&request) > STREAM_BYTES.get() {
-            let (count, limit) = (self.watches.len(), STREAM_BYTES.get() >> 20);
+            let count = self.watches.len();
+            let limit = STREAM_BYTES.get() >> 20;
             return Err(format!(
                 "the {count} watches of this stream take {limit} MiB; cancel some, or open another"
             ));
@@ -235,7 +237,8 @@ impl Watches {
             self.remove(response.watch_id);
         }
         if may_split {
-            let (mut bytes, events) = (0, std::mem::take(&mut response.events));
+            let mut bytes = 0;
+            let events = std::mem::take(&mut response.events);
             for event in events {
                 bytes += event.encoded_len();
                 if bytes > self.batch_bytes && !response.events.is_empty() {
@@ -306,14 +309,18 @@ impl Watch {
 
     /// Reads whole revisions, and moves the cursor past them.
     fn read(&mut self, view: View<'_>, batch_bytes: usize, budget: &mut usize) -> Vec<Event> {
-        let (mut events, mut bytes, mut last, mut end) = (Vec::new(), 0, None, view.revision + 1);
+        let mut events = Vec::new();
+        let mut bytes = 0;
+        let mut last = None;
+        let mut end = view.revision + 1;
         for (revision, change) in view.history.changes_from(self.range(), self.next) {
             let is_full = bytes >= batch_bytes || *budget == 0;
             if revision >= end || is_full && last != Some(revision) {
                 end = end.min(revision);
                 break;
             }
-            (last, *budget) = (Some(revision), budget.saturating_sub(1));
+            last = Some(revision);
+            *budget = budget.saturating_sub(1);
             if let Some((key, version)) =
                 change.filter(|(_, version)| self.wants(version.is_live()))
             {

@@ -34,7 +34,8 @@ impl Stream {
     }
 
     fn create(&mut self, key: &str, range_end: &str, start_revision: i64) -> &mut Self {
-        let (key, range_end) = (key.into(), range_end.into());
+        let key = key.into();
+        let range_end = range_end.into();
         let request = WatchCreateRequest { key, range_end, start_revision, ..Default::default() };
         self.watches
             .handle_request(self.space.history().revision(), RequestUnion::CreateRequest(request));

@@ -24,7 +24,8 @@ fn lock(lease: i64) -> LockRequest {
 
 /// A node with the leases 1 and 2, of which 1 holds the lock.
 pub(crate) async fn node() -> Node {
-    let (replica, config) = (Replica::new(), lessor::Config::default());
+    let replica = Replica::new();
+    let config = lessor::Config::default();
     let store = with_tables(RedbBackend::with_storage(InMemoryBackend::new()).unwrap());
     let store = KeyStore::new(store, replica.clone());
     let (handle, driver) =
@@ -51,7 +52,8 @@ fn shutdown_during_lock_leaves_no_key() {
     let node = own.block_on(node());
     let mut has_waited = false;
     for turns in 1..10 {
-        let (other, caller) = (runtime(), node.clone());
+        let other = runtime();
+        let caller = node.clone();
         other.spawn(async move { caller.lock(lock(2)).await });
         other.block_on(yield_now());
         for _ in 1..turns {

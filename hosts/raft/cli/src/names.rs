@@ -45,7 +45,8 @@ impl Names {
 
     /// For a member whose ID is not in the group: fails unless it was there once, and no replacement may have its name.
     pub(crate) fn check_removed(&self, member: &str) -> Result<(), String> {
-        let (id, is_listed) = (self.id(member), self.listed.iter().any(|(name, _)| name == member));
+        let id = self.id(member);
+        let is_listed = self.listed.iter().any(|(name, _)| name == member);
         // Members of 0.1.1 have no roster.
         if !self.newest.as_ref().map_or(is_listed, |roster| roster.retired.contains(&id)) {
             return Err(format!(

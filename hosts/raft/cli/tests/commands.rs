@@ -246,7 +246,8 @@ async fn compact_stopped_store() {
     let site = Site::new(1);
     site.run("compact 1.redb", 2).await;
     let leases = site.open(1, 1).await;
-    let (kept, revoked) = (grant(&leases).await, grant(&leases).await);
+    let kept = grant(&leases).await;
+    let revoked = grant(&leases).await;
     // The hole that these keys leave must be large enough for the pages of the key after them.
     for part in 0..8 {
         let keys = || (0..500).map(|key| format!("{part}/{key:01000}"));
@@ -311,7 +312,8 @@ async fn leave_advances_the_index() {
         grant(&leases).await;
         leases.stop().await.unwrap();
         site.run(line, 0).await;
-        let (store, unchanged) = (site.directory.path().join("1.redb"), lessor::LogIndex(0));
+        let store = site.directory.path().join("1.redb");
+        let unchanged = lessor::LogIndex(0);
         let index = lessor_raft::salvage(store, unchanged, |store| store).unwrap().index;
         assert_eq!(index.0 > 1 << 50, advances, "{line}: {index}");
     }

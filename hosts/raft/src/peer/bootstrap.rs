@@ -67,11 +67,13 @@ pub(super) fn reconcile(
         batch.installing = Some(None);
         if applied.0 >= snapshot.index {
             batch.restore(&snapshot);
-            (saved.base, saved.voters) = ((snapshot.index, snapshot.term), Voters::of(&snapshot));
+            saved.base = (snapshot.index, snapshot.term);
+            saved.voters = Voters::of(&snapshot);
             saved.entries.clear();
         }
     }
-    let (index, term) = (LogIndex(saved.base.0), Term(saved.base.1));
+    let index = LogIndex(saved.base.0);
+    let term = Term(saved.base.1);
     if applied >= index {
         return Ok(None);
     }

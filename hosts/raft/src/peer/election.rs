@@ -69,7 +69,8 @@ impl ElectionTimer {
         raft.leader_id = INVALID_ID;
         if may_campaign {
             self.failures += u32::from(is_electing);
-            (raft.election_elapsed, self.sampled) = (0, None);
+            raft.election_elapsed = 0;
+            self.sampled = None;
             let _ = node.campaign();
         }
     }
@@ -100,7 +101,8 @@ impl ElectionTimer {
 
     /// Notes that `term` has a leader.
     pub(super) fn handle_leader(&mut self, term: u64) {
-        (self.failures, self.decided) = (0, Some(term));
+        self.failures = 0;
+        self.decided = Some(term);
     }
 }
 

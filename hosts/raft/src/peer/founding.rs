@@ -30,7 +30,8 @@ impl Peer {
     /// After a unanimous election every founder's store is known, so none can be replaced by an empty one unnoticed.
     /// Of restored founders only the one with the highest index can win it, and the others take its snapshot.
     pub(super) fn needs_all_founders(&self) -> bool {
-        let (last, founding) = (self.node.store().last(), &self.founding);
+        let last = self.node.store().last();
+        let founding = &self.founding;
         let is_first = founding.requires_all && last == INITIAL_BASE.0
             || founding.origin.is_some_and(|origin| origin.index == last);
         is_first && self.voters().members.voters.len() > 1

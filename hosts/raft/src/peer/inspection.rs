@@ -42,7 +42,8 @@ impl Peer {
 
     /// Panics unless the parts agree, in time linear in the log. Drain the outputs first.
     pub(crate) fn check(&self) {
-        let (log, raft) = (self.node.store(), &self.node.raft);
+        let log = self.node.store();
+        let raft = &self.node.raft;
         assert_eq!(log.last(), raft.raft_log.last_index(), "the cache lacks entries");
         assert_eq!(self.leader.as_ref().map(|it| it.term), self.leads().then_some(raft.term));
         assert!(self.leader.is_some() || self.sender.pins().next().is_none());

@@ -99,7 +99,8 @@ impl Leader {
             entries.push(entry);
         }
         if !entries.is_empty() {
-            let (msg_type, entries) = (MessageType::MsgPropose, entries.into());
+            let msg_type = MessageType::MsgPropose;
+            let entries = entries.into();
             let _ =
                 node.step(Message { msg_type, from: node.raft.id, entries, ..Message::default() });
         }

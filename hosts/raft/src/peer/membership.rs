@@ -93,7 +93,8 @@ impl Peer {
     }
 
     pub(crate) fn roster(&self) -> Roster {
-        let (voters, stores) = (self.voters(), &self.outbox.stores.by_member);
+        let voters = self.voters();
+        let stores = &self.outbox.stores.by_member;
         let entry = |id| RosterEntry {
             member: MemberId(id),
             votes: voters.votes(id),

@@ -100,7 +100,8 @@ impl Peer {
         saved: Option<Saved>,
         applied: LogIndex,
     ) -> Result<Self, RaftError> {
-        let (mut batch, is_new) = (Batch::default(), saved.is_none());
+        let mut batch = Batch::default();
+        let is_new = saved.is_none();
         let mut saved =
             saved.map_or_else(|| bootstrap(&settings, &founding, applied, &mut batch), Ok)?;
         let first_event = reconcile(&mut saved, applied, &mut batch)?;
@@ -183,7 +184,9 @@ impl Peer {
     /// `is_sending` tells whether the transport is still busy with a large message to a member.
     pub(crate) fn handle_tick(&mut self, is_sending: &dyn Fn(MemberId) -> bool) {
         self.now += 1;
-        let (now, timeout, term) = (self.now, self.election_timeout(), self.node.raft.term);
+        let now = self.now;
+        let timeout = self.election_timeout();
+        let term = self.node.raft.term;
         if self.persistence.save_age(now) == timeout {
             self.disk_stalls += 1;
             warn!(
@@ -305,7 +308,8 @@ impl Peer {
         if applied > self.stored {
             self.stored_at = Some(self.now);
         }
-        (self.applied, self.stored) = (applied, applied);
+        self.applied = applied;
+        self.stored = applied;
         if self.inline_snapshot.take_if(|index| *index <= applied.0).is_some() {
             self.persistence.lazy().drops_inline_snapshot = true;
         }
@@ -437,7 +441,8 @@ impl Peer {
             return Ok(());
         }
         let last = self.node.raft.raft_log.last_index();
-        let (is_restoring, needs_all) = (self.is_restoring(), self.needs_all_founders());
+        let is_restoring = self.is_restoring();
+        let needs_all = self.needs_all_founders();
         let leader = self.leader.as_mut().filter(|leader| leader.term == message.term);
         match (message.msg_type, leader) {
             // A heartbeat commits only what its receiver has acknowledged. raft-rs would panic.
@@ -629,8 +634,10 @@ impl Peer {
         if self.is_restoring() {
             return;
         }
-        let (log, keep) = (self.node.store(), self.settings.keep);
-        let (base, applied) = (log.base().0, self.stored.0);
+        let log = self.node.store();
+        let keep = self.settings.keep;
+        let base = log.base().0;
+        let applied = self.stored.0;
         let mut end = applied.saturating_sub(keep).max(log.index_keeping(self.limits.log));
         if let Some(leader) = &self.leader {
             let is_pending =

@@ -79,7 +79,8 @@ impl Persistence {
     pub(super) fn handle_hard_state(&mut self, hard_state: &HardState) {
         if self.vote != (hard_state.term, hard_state.vote) {
             self.write().hard_state = Some(hard_state.clone());
-            (self.vote, self.vote_batch) = ((hard_state.term, hard_state.vote), self.required);
+            self.vote = (hard_state.term, hard_state.vote);
+            self.vote_batch = self.required;
         }
     }
 
@@ -170,7 +171,8 @@ mod tests {
     fn a_plain_heartbeat_response_does_not_supersede_one_for_a_read() {
         let mut deferred = Deferred::default();
         for context in ["first", "second", ""] {
-            let (msg_type, context) = (MsgHeartbeatResponse, context.into());
+            let msg_type = MsgHeartbeatResponse;
+            let context = context.into();
             deferred.send(Message { msg_type, term: 3, context, ..Message::default() });
         }
         assert_eq!(Vec::from_iter(deferred.messages.iter().map(|it| &it.context)), ["second"]);

@@ -111,7 +111,8 @@ impl Replication {
     pub(super) fn admit(&mut self, node: &mut Node, message: &mut Message) -> bool {
         if message.commit > visible_commit(node) {
             // Without a term, the commit index in a vote response is ignored.
-            (message.commit, message.commit_term) = (visible_commit(node), 0);
+            message.commit = visible_commit(node);
+            message.commit_term = 0;
         }
         let Some(follower) = self.followers.get_mut(&message.to) else { return true };
         if message.msg_type != MessageType::MsgAppend {
@@ -147,12 +148,14 @@ impl Replication {
     /// Returns an empty append for each follower that made no progress. It queues behind the entries in flight, so it
     /// is rejected only if they were lost: a slow link causes no retransmission.
     pub(super) fn handle_tick(&mut self, now: Tick, node: &mut Node) -> Vec<Message> {
-        let (committed, last) = (node.raft.raft_log.committed, node.raft.raft_log.last_index());
+        let committed = node.raft.raft_log.committed;
+        let last = node.raft.raft_log.last_index();
         let mut probes = Vec::new();
         self.age += 1;
         for (&id, follower) in &mut self.followers {
             let progress = progress(node, id);
-            let (matched, index) = (progress.matched, progress.next_idx - 1);
+            let matched = progress.matched;
+            let index = progress.next_idx - 1;
             follower.measure_lag(now, matched, committed);
             let behind_at = (matched < last).then_some(matched);
             let is_stuck = std::mem::replace(&mut follower.behind_at, behind_at) == Some(matched);
@@ -211,7 +214,8 @@ impl Replication {
     }
 
     pub(super) fn check(&self, now: Tick, node: &Node, window: u64) {
-        let (voters, log) = (&node.store().voters, &node.raft.raft_log);
+        let voters = &node.store().voters;
+        let log = &node.raft.raft_log;
         assert_eq!(self.followers.len() + 1, voters.all().count());
         for (&id, follower) in &self.followers {
             let Follower { in_flight, in_flight_bytes, told_commit, goal, .. } = follower;
@@ -228,7 +232,8 @@ impl Replication {
 impl Follower {
     fn measure_lag(&mut self, now: Tick, matched: u64, committed: u64) {
         if matched >= committed {
-            (self.current_as_of, self.goal) = (Some(now), None);
+            self.current_as_of = Some(now);
+            self.goal = None;
         } else if let Some((_, set)) = self.goal.take_if(|(goal, _)| matched >= *goal) {
             self.current_as_of = Some(set);
         }

@@ -101,7 +101,8 @@ impl SnapshotReceiver {
         };
         if is_new {
             self.transfer += 1;
-            let (header, spool) = (header.clone(), self.spools.create());
+            let header = header.clone();
+            let spool = self.spools.create();
             self.state =
                 State::Receiving(Download { from, header, spool, received: 0, written: 0 });
         }
@@ -150,7 +151,8 @@ impl SnapshotReceiver {
         persistence: &mut Persistence,
     ) {
         let Some((download, state)) = self.job_result(node, transfer, state) else { return };
-        let (from, header) = (download.from, download.header.clone());
+        let from = download.from;
+        let header = download.header.clone();
         if !is_needed(node, &header) {
             self.state = State::Idle;
             return;

@@ -145,8 +145,8 @@ impl SnapshotSender {
             progress(node, member).become_snapshot(index);
             self.started += 1;
             let id = (node.raft.term, self.started);
-            let (voters, learners) =
-                (configuration.members.voters.clone(), configuration.members.learners.clone());
+            let voters = configuration.members.voters.clone();
+            let learners = configuration.members.learners.clone();
             let transfer = Transfer {
                 header: SnapshotHeader { id, index, term, voters, learners, len, leases_len },
                 spool: spool.clone(),
@@ -167,7 +167,8 @@ impl SnapshotSender {
             let total = transfer.header.len;
             let len = if transfer.is_chunked { limits.message() } else { total };
             while transfer.sent < total.min(transfer.acked + limits.window()) {
-                let (spool, offset) = (transfer.spool.clone(), transfer.sent);
+                let spool = transfer.spool.clone();
+                let offset = transfer.sent;
                 outbox.job(Job::Read { transfer: transfer.header.id.1, spool, offset, len });
                 transfer.pending_reads += 1;
                 transfer.sent = total.min(offset + len);
@@ -209,9 +210,11 @@ impl SnapshotSender {
         let offset = ack.offset.min(transfer.sent);
         if ack.gap_in == Some(transfer.attempt) {
             transfer.attempt += 1;
-            (transfer.sent, transfer.acked) = (offset, transfer.acked.min(offset));
+            transfer.sent = offset;
+            transfer.acked = transfer.acked.min(offset);
         } else if ack.gap_in.is_none() && offset > transfer.acked {
-            (transfer.acked, transfer.idle) = (offset, 0);
+            transfer.acked = offset;
+            transfer.idle = 0;
         }
     }
 
@@ -225,7 +228,8 @@ impl SnapshotSender {
 
 impl Transfer {
     fn chunk(&self, offset: u64, data: Vec<u8>) -> Control {
-        let (header, data) = (self.header.clone(), Checksummed::new(data));
+        let header = self.header.clone();
+        let data = Checksummed::new(data);
         Control::Chunk(Chunk { header, attempt: self.attempt, offset, data })
     }
 }

@@ -236,14 +236,16 @@ impl World {
 
     /// Adds a member, or removes one.
     fn change(&mut self, member: u64) {
-        let (newest, adds) = (*self.machines.keys().last().unwrap(), self.below(2) == 0);
+        let newest = *self.machines.keys().last().unwrap();
+        let adds = self.below(2) == 0;
         let other = if adds { newest } else { 1 + self.below(newest) };
         if adds && newest < 9 && self.below(4) == 0 {
             self.start(newest + 1, Vec::new());
         }
         let mut changed = false;
         self.with(member, |machine| {
-            let (peer, other) = (&mut machine.peer, MemberId(other));
+            let peer = &mut machine.peer;
+            let other = MemberId(other);
             let since = peer.now().saturating_sub(100);
             changed = (if adds { peer.poll_add(other) } else { peer.poll_remove(other, since) })
                 == Ok(false);
@@ -340,7 +342,8 @@ impl World {
 
 #[test]
 fn single_history_under_membership_churn() {
-    let (mut changes, mut sizes) = (0, BTreeMap::new());
+    let mut changes = 0;
+    let mut sizes = BTreeMap::new();
     for seed in 0..100 {
         let mut world = World::new(seed);
         for _ in 0..6_000 {
@@ -370,7 +373,8 @@ fn wiped_member_is_ignored() {
         world.heal();
         let (leader, members) = world.group();
         let others: Vec<_> = members.into_iter().filter(|member| *member != leader).collect();
-        let (away, loses) = (others[0], others[1]);
+        let away = others[0];
+        let loses = others[1];
         world.cut_off = Some(away);
         world.propose(leader);
         world.resume_apply();
@@ -628,7 +632,8 @@ fn hung_follower_does_not_count() {
 
         let (mut world, ..) = World::settled(1);
         world.machine(hung).fsync = u64::MAX;
-        let (since, mut result) = (world.machine(leader).peer.now(), Ok(false));
+        let since = world.machine(leader).peer.now();
+        let mut result = Ok(false);
         while result == Ok(false) {
             world.with(leader, |machine| result = machine.peer.poll_remove(healthy, since));
             world.run(1);

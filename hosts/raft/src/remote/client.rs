@@ -126,12 +126,14 @@ pub fn start_client(
     simulated: Option<Arc<dyn simulation::Platform>>,
 ) -> (Handle, oneshot::Receiver<Result<(), ConnectError>>) {
     let ClientConfig { addresses, group, security, request_timeout } = config;
-    let ((proxy, handle), (events, inbox)) =
-        (Proxy::new(simulated), mpsc::channel(knobs::UNREAD_REPLIES.get()));
-    let (endpoint, hello) =
-        (Endpoint { platform: platform.clone(), security }, protocol::hello(group.as_deref()));
+    let (proxy, handle) = Proxy::new(simulated);
+    let (events, inbox) = mpsc::channel(knobs::UNREAD_REPLIES.get());
+    let endpoint = Endpoint { platform: platform.clone(), security };
+    let hello = protocol::hello(group.as_deref());
     let link = |(position, address)| {
-        let (hello, endpoint, events) = (hello.clone(), endpoint.clone(), events.clone());
+        let hello = hello.clone();
+        let endpoint = endpoint.clone();
+        let events = events.clone();
         Task::spawn(&**platform, Link { position, address, hello, endpoint, events }.run())
     };
     let (opened, connected) = oneshot::channel();
@@ -165,7 +167,8 @@ impl Client {
     async fn run(mut self, mut proxy: Proxy, mut inbox: mpsc::Receiver<(usize, Event)>) {
         let mut is_stopping = false;
         while !is_stopping || self.router.has_requests() && !proxy.is_aborted() {
-            let (deadline, executor) = (self.router.poll_timeout(), &self.executor);
+            let deadline = self.router.poll_timeout();
+            let executor = &self.executor;
             let due = async {
                 let Some(deadline) = deadline else { return pending().await };
                 executor.sleep(deadline.saturating_since(executor.now())).await;

@@ -73,7 +73,8 @@ impl<'a> Client<'a> {
         let mut frames = pin!(stream::unfold(reader, |mut reader| async move {
             Some((reader.read(MAX_CALL_BYTES).await, reader))
         }));
-        let (mut running, mut load) = (FuturesUnordered::new(), Load::default());
+        let mut running = FuturesUnordered::new();
+        let mut load = Load::default();
         let mut in_flight = BTreeMap::<u64, (Cost, AbortHandle)>::new();
         loop {
             let frame = tokio::select! {

@@ -40,7 +40,8 @@ pub(super) struct Link {
 
 impl Link {
     pub(super) async fn run(self) {
-        let (platform, mut backoff) = (&*self.endpoint.platform, MIN_BACKOFF);
+        let platform = &*self.endpoint.platform;
+        let mut backoff = MIN_BACKOFF;
         loop {
             let error = match timeout(platform, HANDSHAKE_TIMEOUT, self.connect()).await.flatten() {
                 Ok((connection, member, view)) => {
@@ -78,8 +79,8 @@ impl Link {
 
     async fn exchange(&self, connection: Connection, member: MemberId, view: View) -> io::Error {
         let Connection { mut reader, mut writer } = connection;
-        let ((frames, mut queued), (_is_wanted, dropped)) =
-            (mpsc::channel(knobs::UNSENT_FRAMES.get()), oneshot::channel());
+        let (frames, mut queued) = mpsc::channel(knobs::UNSENT_FRAMES.get());
+        let (_is_wanted, dropped) = oneshot::channel();
         self.report(Event::Connected(member, view, Writer { frames, _is_wanted })).await;
         let recv_loop = async {
             loop {

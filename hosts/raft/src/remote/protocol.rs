@@ -224,7 +224,8 @@ impl Load {
         match cost {
             Cost::Renew => self.renews += 1,
             Cost::Request(bytes) => {
-                (self.requests, self.bytes) = (self.requests + 1, self.bytes + bytes);
+                self.requests += 1;
+                self.bytes += bytes;
             }
             Cost::Watch => self.watches += 1,
         }
@@ -250,7 +251,8 @@ impl Load {
         match cost {
             Cost::Renew => self.renews -= 1,
             Cost::Request(bytes) => {
-                (self.requests, self.bytes) = (self.requests - 1, self.bytes - bytes);
+                self.requests -= 1;
+                self.bytes -= bytes;
             }
             Cost::Watch => self.watches -= 1,
         }

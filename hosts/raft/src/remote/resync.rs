@@ -44,7 +44,8 @@ impl Resync {
         waiting: BTreeSet<u64>,
     ) -> Option<(Request, Responder)> {
         let is_stalled = waiting.iter().any(|id| self.checked < *id && *id <= self.seen);
-        (self.next_check, self.seen) = (None, waiting.last().copied().unwrap_or_default());
+        self.next_check = None;
+        self.seen = waiting.last().copied().unwrap_or_default();
         (is_stalled && self.probe.is_none()).then(|| {
             let (responder, response) = oneshot::channel();
             self.probe = Some((response, waiting));

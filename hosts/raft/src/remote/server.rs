@@ -58,8 +58,9 @@ impl ClientServer {
         platform: Arc<dyn Platform>,
     ) -> Arc<Self> {
         let (view, view_changed, handshakes, has_client) = Default::default();
-        let (group, endpoint, open) =
-            (group.to_owned(), Endpoint { platform, security }, Semaphore::new(0));
+        let group = group.to_owned();
+        let endpoint = Endpoint { platform, security };
+        let open = Semaphore::new(0);
         Arc::new(Self {
             member,
             group,
@@ -121,7 +122,8 @@ impl ClientServer {
     /// Returns the view once it differs from `known`.
     pub(super) async fn next_view(&self, known: View) -> View {
         loop {
-            let (changed, view) = (self.view_changed.notified(), *lock(&self.view));
+            let changed = self.view_changed.notified();
+            let view = *lock(&self.view);
             if view != known {
                 return view;
             }
@@ -143,7 +145,8 @@ impl ClientServer {
         let view = *lock(&self.view);
         let verdict = admitted.as_ref().map(|_| (self.member, view)).map_err(Clone::clone);
         connection.writer.send(&protocol::welcome(&verdict)).await?;
-        let ((protocol, permit), server) = (admitted.map_err(io::Error::other)?, self.clone());
+        let (protocol, permit) = admitted.map_err(io::Error::other)?;
+        let server = self.clone();
         self.platform().spawn_detached(Box::pin(async move {
             tokio::select! {
                 biased;

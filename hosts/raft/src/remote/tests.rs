@@ -53,7 +53,8 @@ fn resume(
     id: u64,
     min_index: LogIndex,
 ) -> mpsc::Receiver<(LogIndex, WatchEvent)> {
-    let ((sender, events), (failure, _)) = (mpsc::channel(4), oneshot::channel());
+    let (sender, events) = mpsc::channel(4);
+    let (failure, _) = oneshot::channel();
     let watcher = Watcher { scope: Scope::Item("a".into()), min_index, sender, failure };
     router.handle_call(Instant::ZERO, ProxyCall::Watch(id, watcher));
     events
@@ -69,8 +70,8 @@ fn sent(router: &mut Router) -> Vec<(usize, u64)> {
 #[test]
 fn new_leader_gets_renews_but_no_write_twice() {
     let mut router = router();
-    let (mut renewed, mut revoked) =
-        (request(&mut router, 1, RENEW), request(&mut router, 2, REVOKE));
+    let mut renewed = request(&mut router, 1, RENEW);
+    let mut revoked = request(&mut router, 2, REVOKE);
     assert_eq!(sent(&mut router), [(1, 1), (1, 2)]);
     router.handle_reply(Instant::ZERO, 3, Reply::View(view(2, 2)));
     assert_eq!(sent(&mut router), [(2, 3)]);
@@ -128,7 +129,8 @@ fn only_a_sent_request_times_out_as_unknown() {
 #[test]
 fn only_a_watch_that_has_begun_lags() {
     let mut router = router();
-    let (begun, waiting) = (watch(&mut router, 1), watch(&mut router, 2));
+    let begun = watch(&mut router, 1);
+    let waiting = watch(&mut router, 2);
     sent(&mut router);
     router.handle_reply(
         Instant::ZERO,
@@ -161,7 +163,8 @@ fn reads_and_renews_are_retried_until_their_deadline() {
     for (call, attempts) in [(RENEW, 100), (Request::Lookup { id: LEASE }, 100), (REVOKE, 1)] {
         for error in [RequestError::NotPrimary { leader: Some(MemberId(2)) }, RequestError::Unknown]
         {
-            let (mut router, mut now) = (router(), Instant::ZERO);
+            let mut router = router();
+            let mut now = Instant::ZERO;
             let mut response = request(&mut router, 1, call.clone());
             for wire_id in 1..=attempts {
                 assert_eq!(sent(&mut router), [(1, wire_id)]);
@@ -252,8 +255,8 @@ impl Member {
         let (handle, driver) = opened.await.unwrap();
         tokio::spawn(driver.run());
         handle.grant(Some(LEASE), Ttl::MAX).await.unwrap();
-        let (connections, platform) =
-            (Arc::new(Semaphore::new(2)), Arc::new(TokioPlatform::current()));
+        let connections = Arc::new(Semaphore::new(2));
+        let platform = Arc::new(TokioPlatform::current());
         Self(
             ClientServer::new(MemberId(1), "leases", Security::None, connections, platform),
             Arc::new(Local(handle)),
@@ -284,8 +287,8 @@ async fn assert_renews(connection: &mut Connection) {
 #[tokio::test(start_paused = true)]
 async fn stalled_client_is_closed_and_costs_others_nothing() {
     let member = Member::open().await;
-    let (mut stalled, mut healthy) =
-        (member.connect().await.unwrap(), member.connect().await.unwrap());
+    let mut stalled = member.connect().await.unwrap();
+    let mut healthy = member.connect().await.unwrap();
     assert_eq!(member.connect().await.err().unwrap().kind(), RejectionKind::Limit);
     for id in 0..4_000 {
         stalled.writer.send(&Call::Request(RENEW).encode(id)).await.unwrap();
@@ -356,7 +359,9 @@ async fn watch_ahead_of_the_log_blocks_no_listing() {
 /// Every call that decodes also reaches an engine, which must survive it.
 #[tokio::test(start_paused = true)]
 async fn fuzzed_frames_are_rejected_or_harmless() {
-    let (member, mut router, mut accepted) = (Member::open().await, router(), 0);
+    let member = Member::open().await;
+    let mut router = router();
+    let mut accepted = 0;
     for bytes in mutants_of(FIXTURES.into_iter().flat_map(frames).map(|frame| frame.1).collect()) {
         for kind in ["hello", "welcome", "call", "reply"] {
             let Some((again, meaning)) = transcode(kind, &bytes) else { continue };

@@ -21,7 +21,8 @@ pub struct StreamingBackend {
 impl StreamingBackend {
     /// The log of the same member must use the returned spools. Without a directory they are in memory.
     pub fn new(store: RedbBackend, directory: Option<&Path>) -> (Self, Spools) {
-        let (outgoing, incoming) = (Mutex::default(), Mutex::default());
+        let outgoing = Mutex::default();
+        let incoming = Mutex::default();
         let exchange =
             Arc::new(Exchange { directory: directory.map(Path::to_owned), outgoing, incoming });
         (Self { store, exchange: exchange.clone() }, Spools::shared(exchange))

@@ -73,7 +73,8 @@ pub(crate) fn copy(from: impl Read, to: &mut dyn Write) -> io::Result<()> {
 /// Turns a copy of a store into a backup, and returns its index. Without its log, it has no uncommitted entry and
 /// cannot pass for the member.
 pub fn strip_log(store: RedbBackend) -> Result<LogIndex, LogError> {
-    let (database, applied) = (store.database(), store.synced_by_host().load()?.applied);
+    let database = store.database();
+    let applied = store.synced_by_host().load()?.applied;
     let origin = Origin {
         parent: last_group(&database)?,
         index: applied.0,

@@ -95,7 +95,9 @@ impl Cache {
         let mut end = self.entries.front().map_or(0, |(start, _)| *start);
         for (start, entry) in &self.entries {
             assert!(*start == end && entry.index == index + 1 && entry.term >= term);
-            (index, term, end) = (entry.index, entry.term, start + entry_bytes(entry));
+            index = entry.index;
+            term = entry.term;
+            end = start + entry_bytes(entry);
         }
         assert_eq!(self.term_of(self.last()), Some(term));
     }
@@ -124,7 +126,8 @@ impl Storage for Cache {
         if low <= self.base.0 {
             return Err(Error::Store(StorageError::Compacted));
         }
-        let (max_size, mut size) = (max_size.into().unwrap_or(u64::MAX), 0);
+        let max_size = max_size.into().unwrap_or(u64::MAX);
+        let mut size = 0;
         let fits = |entry: &&Entry| {
             size += entry_bytes(entry);
             entry.index == low || size <= max_size

@@ -396,7 +396,8 @@ fn read_journal(
 }
 
 fn decode(run: &[u8]) -> protobuf::ProtobufResult<Vec<Entry>> {
-    let (mut run, mut entries) = (CodedInputStream::from_bytes(run), Vec::new());
+    let mut run = CodedInputStream::from_bytes(run);
+    let mut entries = Vec::new();
     while !run.eof()? {
         entries.push(run.read_message()?);
     }

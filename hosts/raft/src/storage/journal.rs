@@ -111,7 +111,8 @@ impl Journal {
 
     /// Whether the file lacks the last write, because it was truncated or a copy was written over it.
     pub(crate) fn is_overwritten(&self) -> bool {
-        let (number, mut sector) = (self.written.first, [0; SECTOR_BYTES]);
+        let number = self.written.first;
+        let mut sector = [0; SECTOR_BYTES];
         self.storage.read(u64::from(number) * SECTOR_BYTES as u64, &mut sector).is_err()
             || Header::decode(number, &sector).is_none_or(|(header, _)| header != self.written)
     }
@@ -136,7 +137,8 @@ pub(crate) fn read(
     label: Label,
     records: &mut Vec<Vec<u8>>,
 ) -> Result<(), ReadError> {
-    let (found, len) = (storage.len()?, label.sectors as usize * SECTOR_BYTES);
+    let found = storage.len()?;
+    let len = label.sectors as usize * SECTOR_BYTES;
     let mut bytes = vec![0; usize::try_from(found).map_or(len, |found| found.min(len))];
     let mut damage =
         (bytes.len() < len).then_some(ReadError::Length { found, expected: len as u64 });
@@ -149,7 +151,8 @@ pub(crate) fn read(
         }
     }
     // `None` for a corrupt one.
-    let (mut sectors, mut mismatch) = (Vec::new(), None);
+    let mut sectors = Vec::new();
+    let mut mismatch = None;
     for (sector, number) in bytes.as_chunks().0.iter().zip(0..) {
         let sector = Header::decode(number, sector);
         match sector {
@@ -164,7 +167,8 @@ pub(crate) fn read(
     }
     let is_current =
         |header: &Header| (header.id, header.generation) == (label.id, label.generation);
-    let (mut rest, mut end) = (&sectors[..], 0);
+    let mut rest = &sectors[..];
+    let mut end = 0;
     while let Some(Some((head, _))) = rest.first()
         && is_current(head)
         && let Some((record, later)) = rest.split_at_checked(sectors_for(head.len) as usize)
@@ -172,7 +176,8 @@ pub(crate) fn read(
     {
         let data = record.iter().flatten().flat_map(|(_, data)| *data);
         records.push(data.take(head.len as usize).copied().collect());
-        (rest, end) = (later, end + sectors_for(head.len));
+        rest = later;
+        end = end + sectors_for(head.len);
     }
     mismatch.map_or(Ok(()), Err)?;
     // An acknowledged record would fill the next block, so one older sector there proves that none follows.
@@ -266,7 +271,8 @@ mod tests {
             let storage = Box::new(InMemoryBackend::new());
             storage.set_len(4 << 12).unwrap();
             let mut journal = Journal::create(storage, 7).unwrap();
-            let (label, mut records) = (journal.restart(), Vec::new());
+            let label = journal.restart();
+            let mut records = Vec::new();
             assert!(journal.append(b"one").unwrap() && journal.append(b"two").unwrap());
             let result = read(&BadSector(journal.storage, block << 12), label, &mut records);
             assert_eq!((result.is_ok(), records.len()), (is_harmless, kept));

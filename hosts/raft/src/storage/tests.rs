@@ -201,8 +201,10 @@ impl Member {
     fn with_records(count: u64, journal_id: u64) -> Self {
         let mut member = Self::open(Disk::default(), journal_id).unwrap();
         let mut first = Batch::default();
-        (first.hard_state, first.voters) = (Some(HardState::default()), Some(Voters::default()));
-        (first.stores, first.base) = (Some(Stores::default()), Some((0, 0)));
+        first.hard_state = Some(HardState::default());
+        first.voters = Some(Voters::default());
+        first.stores = Some(Stores::default());
+        first.base = Some((0, 0));
         member.store.save(first).unwrap();
         (0..count).for_each(|_| member.append(100).unwrap());
         member
@@ -244,7 +246,8 @@ fn power_loss_at_every_operation() {
             let mut member = Member::open(crashed.clone(), 2).unwrap();
             let fails_from = lock(&member.disk).operations + operation;
             lock(&member.disk).fails_from = Some(fails_from);
-            let (mut random, mut in_doubt) = (ChaCha8Rng::seed_from_u64(seed), member.log.clone());
+            let mut random = ChaCha8Rng::seed_from_u64(seed);
+            let mut in_doubt = member.log.clone();
             let has_finished = (0..16).all(|_| {
                 let is_saved = member.store.save(in_doubt.change(&mut random)).is_ok();
                 is_saved.then(|| member.log = in_doubt.clone()).is_some()
@@ -261,7 +264,8 @@ fn power_loss_at_every_operation() {
 
 #[test]
 fn random_batches_load_as_saved() {
-    let (mut member, mut random) = (Member::with_records(0, 1), ChaCha8Rng::seed_from_u64(1));
+    let mut member = Member::with_records(0, 1);
+    let mut random = ChaCha8Rng::seed_from_u64(1);
     for batches in 1..300 {
         member.store.save(member.log.change(&mut random)).unwrap();
         assert!(Member::open(member.disk(), 2).unwrap().log == member.log, "batch {batches}");

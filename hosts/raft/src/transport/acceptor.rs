@@ -40,7 +40,8 @@ pub(super) enum Inbound {
 
 impl Acceptor {
     pub(super) async fn run(self: Arc<Self>, mut listener: Listener) {
-        let (platform, admission) = (&*self.endpoint.platform, Admission::default());
+        let platform = &*self.endpoint.platform;
+        let admission = Admission::default();
         while let Some(accepted) = listener.next().await {
             let has_evicted = match accepted {
                 Ok(stream) => {

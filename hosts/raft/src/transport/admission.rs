@@ -57,7 +57,8 @@ impl Admission {
         let last_used = self.clock.fetch_add(1, Ordering::Relaxed);
         let usage =
             Arc::new(Mutex::new(Usage { class: Class::Silent, has_calls: false, last_used }));
-        let (table, clock) = (Arc::downgrade(&self.table), self.clock.clone());
+        let table = Arc::downgrade(&self.table);
+        let clock = self.clock.clone();
         let task = spawn(Slot { table, clock, usage: usage.clone() });
         let mut table = lock(&self.table);
         // On another thread the task may have changed its class already.

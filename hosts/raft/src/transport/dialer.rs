@@ -80,7 +80,8 @@ impl Dialer {
             }
             (result, address)
         };
-        let (mut attempts, mut waiting) = (FuturesUnordered::new(), VecDeque::new());
+        let mut attempts = FuturesUnordered::new();
+        let mut waiting = VecDeque::new();
         let mut failures = BTreeMap::new();
         for stagger in 0..HANDSHAKE_TIMEOUT.as_millis() / STAGGER.as_millis() {
             if stagger % STAGGERS_PER_ROUND == 0 {

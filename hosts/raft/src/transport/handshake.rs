@@ -91,7 +91,8 @@ pub(super) struct Callee {
 
 impl Hello {
     pub(crate) fn of_member(group: &str, member: MemberId, address: &str) -> Self {
-        let (group, address) = (group.to_owned(), address.to_owned());
+        let group = group.to_owned();
+        let address = address.to_owned();
         Self {
             protocol: OLDEST_PROTOCOL,
             group,

@@ -85,7 +85,8 @@ async fn run_outbound(
     mut queue: mpsc::Receiver<Queued>,
     health: Arc<Health>,
 ) {
-    let (mut logged, mut replacement) = (None, None);
+    let mut logged = None;
+    let mut replacement = None;
     loop {
         let ended: io::Result<()> = async {
             let Connection { mut reader, mut writer } = match replacement.take() {

@@ -73,7 +73,8 @@ impl PemFile {
     /// Fails if its first certificate has expired, or is not valid yet.
     pub fn check_validity(&self) -> Result<(), TlsError> {
         let chain = self.certificates()?;
-        let (roots, algorithms) = (RootCertStore::empty(), &[]);
+        let roots = RootCertStore::empty();
+        let algorithms = &[];
         // The period is checked before the issuer, which is then not found.
         let verified = ParsedCertificate::try_from(&chain[0]).and_then(|first| {
             verify_server_cert_signed_by_trust_anchor(

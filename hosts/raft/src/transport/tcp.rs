@@ -76,8 +76,8 @@ impl Tcp {
     ) -> io::Result<Self> {
         let (listener, port) = PortGuard::wrap(endpoint.platform.listen(listen).await?);
         let dialer = Arc::new(Dialer::new(endpoint.clone(), own.clone()));
-        let ((sender, inbox), service) =
-            (mpsc::channel(knobs::UNREAD_MESSAGES.get()), Arc::new(OnceLock::new()));
+        let (sender, inbox) = mpsc::channel(knobs::UNREAD_MESSAGES.get());
+        let service = Arc::new(OnceLock::new());
         let own_store = Arc::new(SetOnce::new());
         let acceptor = Arc::new(Acceptor {
             endpoint,

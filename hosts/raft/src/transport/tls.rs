@@ -72,7 +72,8 @@ impl Tls {
             return Ok(false);
         }
         files[1].check_validity()?;
-        let (mut new, mut current) = (Loaded::new(files)?, lock(&self.0));
+        let mut new = Loaded::new(files)?;
+        let mut current = lock(&self.0);
         if let Some(error) = new.distrust.take_if(|_| current.distrust.is_none()) {
             return Err(error);
         }
@@ -146,7 +147,8 @@ impl fmt::Debug for Tls {
 impl Loaded {
     fn new(files: [PemFile; 3]) -> Result<Self, TlsError> {
         let [authorities, certificate, key] = &files;
-        let (roots, identity) = (authorities.authorities()?, certificate.identity(key)?);
+        let roots = authorities.authorities()?;
+        let identity = certificate.identity(key)?;
         // The default versions would include 1.2 if any crate in the build enables it.
         let client = ClientConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&TLS13])

@@ -78,7 +78,8 @@ async fn join_with_wrong_cluster_or_id() {
 /// A member's store is replaced by one from another cluster.
 #[tokio::test(flavor = "multi_thread")]
 async fn foreign_store_rejected() {
-    let (mut group, mut other) = (Group::bootstrap(3).await, Group::bootstrap(3).await);
+    let mut group = Group::bootstrap(3).await;
+    let mut other = Group::bootstrap(3).await;
     let grant = |id| Request::Grant { id: Some(lease(id)), ttl: DAY };
     let (leader, _) = group.submit(grant(1)).await;
     for id in 2..20 {
@@ -108,7 +109,8 @@ async fn wiped_and_lagging_members_lack_quorum() {
     let mut group = Group::bootstrap(3).await;
     let grant = |id| Request::Grant { id: Some(lease(id)), ttl: DAY };
     let (leader, _) = group.submit(grant(1)).await;
-    let (away, loses) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let away = leader % 3 + 1;
+    let loses = (leader + 1) % 3 + 1;
     group.settle().await;
     group.kill(away).await;
     group.submit(grant(2)).await;

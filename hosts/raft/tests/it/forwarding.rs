@@ -118,7 +118,8 @@ impl HostTables for Slow {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn timeout_cancels_forwarded_request() {
-    let (mut group, _unblock) = (Group::prepare(3), Unblock);
+    let mut group = Group::prepare(3);
+    let _unblock = Unblock;
     let config = |group: &Group, member| {
         let mut config = group.config(member);
         config.forwards = true;
@@ -160,7 +161,8 @@ async fn blocked_renews_delay_no_others() {
     let other = group.handles[(leader(&group).await + 1) % 3].clone().unwrap();
     grant(&other, lease(7), DAY).await;
     // One of them is revoked each second, so the last one outlasts the test.
-    let (last, ttl) = (lease(2_000), Ttl::from_secs(1));
+    let last = lease(2_000);
+    let ttl = Ttl::from_secs(1);
     stream::iter(1_000..2_000).for_each_concurrent(None, |id| grant(&other, lease(id), ttl)).await;
     grant(&other, last, ttl).await;
     eventually("expiry", async || other.time_to_live(last).await.ok().filter(Duration::is_zero))

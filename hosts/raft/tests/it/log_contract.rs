@@ -39,7 +39,8 @@ fn group(members: u64, seed: u64) -> Vec<(MemberId, RaftLog<TokioRuntime, Channe
     let (senders, inboxes): (Vec<_>, Vec<_>) = founders.iter().map(|_| unbounded_channel()).unzip();
     let others: BTreeMap<_, _> = founders.iter().copied().zip(senders).collect();
     let open = |(member, inbox): (&MemberId, _)| {
-        let (member, founders) = (*member, founders.clone());
+        let member = *member;
+        let founders = founders.clone();
         let seed = seed * 10 + member.0;
         let settings = Settings { member, founders, group: 1, election_ticks: 10, keep: 20, seed };
         let transport = Channels { member, inbox, others: others.clone() };

@@ -240,7 +240,8 @@ async fn failed_snapshot_is_retried() {
 #[tokio::test(flavor = "multi_thread")]
 async fn non_voter_responds_to_calls() {
     async fn call_everything(group: &Group) {
-        let (handle, membership) = (group.handles[1].as_ref().unwrap(), group.membership(2));
+        let handle = group.handles[1].as_ref().unwrap();
+        let membership = group.membership(2);
         for request in [Request::Promote, grant(9), Request::Renew { id: lease(1) }] {
             let response = handle.request(request).await;
             assert!(matches!(response, Err(CallError::Request(_))), "{response:?}");
@@ -252,7 +253,8 @@ async fn non_voter_responds_to_calls() {
         membership.status().await.unwrap();
     }
     let mut group = Group::prepare(2);
-    let (mut first, mut second) = (group.config(1), group.config(2));
+    let mut first = group.config(1);
+    let mut second = group.config(2);
     first.members.pop_last();
     second.joins = true;
     second.leases = second.leases.with_request_timeout(Duration::from_millis(500));
@@ -304,8 +306,10 @@ async fn member_removed_while_down() {
 async fn concurrent_membership_changes() {
     let group = Group::bootstrap(3).await;
     group.settle().await;
-    let (leader, term) = (group.leader().await, group.term().await);
-    let (membership, absent) = (group.membership(leader), MemberId(9));
+    let leader = group.leader().await;
+    let term = group.term().await;
+    let membership = group.membership(leader);
+    let absent = MemberId(9);
     let results = tokio::join!(biased; membership.add(absent), membership.add(absent), membership.remove(absent));
     let removed = Err(GroupError::Removed(absent));
     let is_expected = results == (removed, removed, Ok(()));

@@ -18,9 +18,11 @@ use crate::group::{DAY, Group, lease, served};
 
 /// Returns the addresses for clients.
 async fn bootstrap(members: u64) -> (Group, Vec<String>) {
-    let (mut group, mut addresses) = (Group::prepare(members), Vec::new());
+    let mut group = Group::prepare(members);
+    let mut addresses = Vec::new();
     for member in 1..=members {
-        let (mut config, address) = (group.config(member), free_address());
+        let mut config = group.config(member);
+        let address = free_address();
         config.clients = Some(ClientListener::new(&address));
         group.open_as(member, config).await.unwrap();
         addresses.push(address);
@@ -142,7 +144,8 @@ async fn watch_has_a_deadline_and_a_limit() {
     let mut config = ClientConfig::new(addresses);
     config.request_timeout = Duration::from_secs(1);
     let leases = eventually("a connection", async || connect_with(config.clone()).await.ok()).await;
-    let ((leases, causes), mut watches) = (with_causes(leases), Vec::new());
+    let (leases, causes) = with_causes(leases);
+    let mut watches = Vec::new();
     while let Ok(watch) = served(|| leases.watch("a")).await {
         watches.push(watch);
     }
@@ -159,7 +162,8 @@ async fn recipes_and_watches_survive_a_fallen_index() {
     let (mut group, addresses) = bootstrap(1).await;
     let leases = eventually("a connection", async || connect(&addresses).await.ok()).await;
     let session = Session::new(&leases, DAY).await.unwrap();
-    let (store, copy) = (group.store(1), group.store(2));
+    let store = group.store(1);
+    let copy = group.store(2);
     let mut restart = async |from, to| {
         group.handles[0].take().unwrap().stop().await.unwrap();
         std::fs::copy(from, to).unwrap();
@@ -171,9 +175,10 @@ async fn recipes_and_watches_survive_a_fallen_index() {
     for _ in 0..100 {
         served(|| leases.attach(session.lease(), ["service/web"])).await.unwrap();
     }
-    let (election, mutex) =
-        (Election::new(&session, "primary").unwrap(), Mutex::new(&session, "ledger").unwrap());
-    let (_old, guard) = (election.campaign("old").await.unwrap(), mutex.lock().await.unwrap());
+    let election = Election::new(&session, "primary").unwrap();
+    let mutex = Mutex::new(&session, "ledger").unwrap();
+    let _old = election.campaign("old").await.unwrap();
+    let guard = mutex.lock().await.unwrap();
     eventually("the ticket", async || {
         let items = leases.items(session.lease(), None, 9).await.ok()??;
         items.iter().all(|item| !item.to_string().contains("/arrival/")).then_some(())

@@ -65,7 +65,9 @@ fn secured(group: &Group, member: u64, security: Security) -> Config {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mutual_tls_rejects_untrusted_peers() {
-    let (ours, theirs, mut group) = (Authority::new(), Authority::new(), Group::prepare(3));
+    let ours = Authority::new();
+    let theirs = Authority::new();
+    let mut group = Group::prepare(3);
     let grant = |id| Request::Grant { id: Some(lease(id)), ttl: Ttl::from_secs(60) };
     group.open_as(1, secured(&group, 1, ours.sign("127.0.0.1"))).await.unwrap();
     // No certificate, one from another authority, and one for another address.
@@ -104,7 +106,8 @@ fn invalid_certificate_file() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn admin_requires_certificate_and_tls_1_3() {
-    let (ours, mut group) = (Authority::new(), Group::prepare(1));
+    let ours = Authority::new();
+    let mut group = Group::prepare(1);
     group.open_as(1, secured(&group, 1, ours.sign("127.0.0.1"))).await.unwrap();
     let (member, address) = &group.addresses[0];
     for (security, is_allowed) in [
@@ -138,12 +141,15 @@ async fn admin_requires_certificate_and_tls_1_3() {
 #[tokio::test(flavor = "multi_thread")]
 async fn client_learns_of_an_expired_certificate() {
     use test_support::timing::eventually;
-    let (clients, mut group, address) = (Authority::new(), Group::prepare(1), free_address());
-    let (mut config, mut remote) = (group.config(1), RemoteConfig::new([&address]));
+    let clients = Authority::new();
+    let mut group = Group::prepare(1);
+    let address = free_address();
+    let mut config = group.config(1);
+    let mut remote = RemoteConfig::new([&address]);
     config.clients.insert(ClientListener::new(&address)).security = clients.sign("127.0.0.1");
     group.open_as(1, config.clone()).await.unwrap();
-    (remote.security, remote.request_timeout) =
-        (clients.sign("client"), Duration::from_millis(100));
+    remote.security = clients.sign("client");
+    remote.request_timeout = Duration::from_millis(100);
     let leases = eventually("a connection", async || connect_with(remote.clone()).await.ok()).await;
     let (leases, causes) = crate::remote::with_causes(leases);
 
@@ -160,8 +166,11 @@ async fn client_learns_of_an_expired_certificate() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn client_certificate_opens_only_the_client_port() {
-    let (members, clients, mut group) = (Authority::new(), Authority::new(), Group::prepare(1));
-    let (mut config, address) = (secured(&group, 1, members.sign("127.0.0.1")), free_address());
+    let members = Authority::new();
+    let clients = Authority::new();
+    let mut group = Group::prepare(1);
+    let mut config = secured(&group, 1, members.sign("127.0.0.1"));
+    let address = free_address();
     let mut listener = ClientListener::new(&address);
     listener.security = members.sign("127.0.0.1");
     config.clients = Some(listener.clone());

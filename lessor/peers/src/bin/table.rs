@@ -33,7 +33,8 @@ impl Tables {
                 let ratio =
                     self.ratio(operation, leases).map_or("-".into(), |ratio| format!("{ratio:.1}"));
                 let cell = |peer| self.cell(operation, leases, peer);
-                let (ours, etcd) = (cell(OURS), cell(ETCD));
+                let ours = cell(OURS);
+                let etcd = cell(ETCD);
                 table += &format!("| {label}, {} | {ours} | {etcd} | {ratio} |", grouped(leases));
                 for peer in OTHERS {
                     table += &format!(" {} |", cell(peer));

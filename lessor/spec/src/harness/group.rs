@@ -72,7 +72,8 @@ impl<S: Subject> Group<S> {
 
     /// Changes the log or the host, and returns the member's input if it notices.
     fn perform(&mut self, member: usize, action: Action) -> Option<MemberInput> {
-        let (log, node) = (&mut self.log, &mut self.nodes[member]);
+        let log = &mut self.log;
+        let node = &mut self.nodes[member];
         match action {
             Action::Request(request) => {
                 self.tickets += 1;
@@ -114,7 +115,8 @@ impl<S: Subject> Group<S> {
             Action::Depose => log.begin_term(None),
             Action::Foreign(_) if log.leader.is_some() => {}
             Action::Foreign(command) => {
-                let (term, sequence) = (log.term, log.last_index().0);
+                let term = log.term;
+                let sequence = log.last_index().0;
                 log.append(Some(Proposal { term, sequence, command }));
             }
             Action::Commit(which, count) => log.commit(member, which, count),

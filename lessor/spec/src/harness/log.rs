@@ -77,7 +77,9 @@ impl FakeLog {
     }
 
     pub(super) fn begin_term(&mut self, leader: Option<usize>) {
-        (self.term, self.leader, self.barrier) = (Term(self.term.0 + 1), leader, self.last_index());
+        self.term = Term(self.term.0 + 1);
+        self.leader = leader;
+        self.barrier = self.last_index();
         if leader.is_some() {
             self.append(None);
         }

@@ -116,7 +116,8 @@ impl<S: Subject> Node<S> {
         member: usize,
         log: &mut FakeLog,
     ) -> Result<Vec<Output>, Deviation> {
-        let (mut drained, committed) = (Vec::new(), log.read_index(member));
+        let mut drained = Vec::new();
+        let committed = log.read_index(member);
         while let Some(outputs) = self.subject.poll_output() {
             for output in &outputs {
                 self.specification.output(output)?;

@@ -56,7 +56,8 @@ impl StoreFile {
     pub(super) fn watch(&self) -> io::Result<()> {
         let mut header = [0; HEADER_LEN];
         self.0.file.content.read(0, &mut header)?;
-        (*self.header(), *self.synced_header()) = (Some(header), Some(header));
+        *self.header() = Some(header);
+        *self.synced_header() = Some(header);
         Ok(())
     }
 
@@ -115,7 +116,8 @@ impl StoreFile {
     /// phases, the next open adopts the newest one that it can read, and a later power loss would corrupt the store.
     /// redb compacts with such commits.
     fn roll_back_header(&self) {
-        let (written, synced) = (*self.header(), *self.synced_header());
+        let written = *self.header();
+        let synced = *self.synced_header();
         if let Some((written, synced)) = written.zip(synced)
             && written[FLAGS] & TWO_PHASE_COMMIT == 0
         {
@@ -149,7 +151,8 @@ impl StorageBackend for StoreFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        let (header, result) = (*self.header(), self.0.file.content.sync_data());
+        let header = *self.header();
+        let result = self.0.file.content.sync_data();
         match result {
             Ok(()) => *self.synced_header() = header,
             Err(_) => self.roll_back_header(),

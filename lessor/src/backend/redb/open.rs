@@ -78,9 +78,11 @@ pub(super) fn reject_newer(storage: &impl StorageBackend, path: &Path) -> Result
         return Ok(());
     }
     storage.read(0, &mut header).map_err(failed)?;
-    let (first, second) = (header[64], header[192]);
+    let first = header[64];
+    let second = header[192];
     if header.starts_with(b"redb") && first == second && first > REDB_FORMAT {
-        let (found, supported) = (first.into(), REDB_FORMAT.into());
+        let found = first.into();
+        let supported = REDB_FORMAT.into();
         return Err(BackendError::Newer { path: path.into(), found, supported });
     }
     Ok(())

@@ -22,7 +22,8 @@ pub(super) fn read(database: &Database, path: &Path) -> Result<Stored, BackendEr
     let mut snapshot = Snapshot::default();
     for row in open_table(&read, LEASES, path)?.iter().map_err(failed)? {
         let (id, value) = row.map_err(failed)?;
-        let (id, (ttl, remaining)) = (id.value(), value.value());
+        let id = id.value();
+        let (ttl, remaining) = value.value();
         let record = lease_record(id, ttl, remaining)
             .map_err(|what| corrupt(path, format!("{}, key {id}: {what}", LEASES.name())))?;
         computed.add_lease(&record);
@@ -30,7 +31,8 @@ pub(super) fn read(database: &Database, path: &Path) -> Result<Stored, BackendEr
     }
     for row in open_table(&read, ITEMS, path)?.iter().map_err(failed)? {
         let (key, holder) = row.map_err(failed)?;
-        let (item, number) = (Item::new(key.value()), holder.value());
+        let item = Item::new(key.value());
+        let number = holder.value();
         let holder = LeaseId::new(number)
             .filter(|id| snapshot.leases.binary_search_by_key(id, |record| record.id).is_ok());
         let Some(holder) = holder else {

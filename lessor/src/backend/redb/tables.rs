@@ -38,7 +38,8 @@ impl<'t> Tables<'t> {
 
     /// Closes the tables until their next use, so that the host can use the transaction freely.
     pub(super) fn close(&mut self) {
-        (self.leases, self.items) = (None, None);
+        self.leases = None;
+        self.items = None;
     }
 
     fn leases(&mut self) -> Result<&mut Table<'t, i64, (u64, u64)>, redb::TableError> {

@@ -65,7 +65,9 @@ fn commit_reports_earlier_host_failure() {
     disk.set_fault(Some(Fault::Full));
     store.database().begin_write().unwrap().commit().unwrap_err();
     disk.set_fault(None);
-    let (after, applied, digest) = (LogIndex(0), LogIndex(1), Digest::default());
+    let after = LogIndex(0);
+    let applied = LogIndex(1);
+    let digest = Digest::default();
     let transaction = Transaction { after, applied, digest, changes: Vec::new(), reset: false };
     let error = store.commit(transaction).unwrap_err().to_string();
     assert_eq!(error, "leases.redb: cannot write the lease store: no storage space");

@@ -71,7 +71,8 @@ mod tests {
     /// How many times more pairs of these IDs share a bucket, and a tag, than by chance.
     fn pairs(key: u128, ids: &[i64]) -> [f64; 2] {
         let hash = KeyedHash::new(key);
-        let (mut buckets, mut tags) = (vec![0.0; BUCKETS], vec![0.0; TAGS]);
+        let mut buckets = vec![0.0; BUCKETS];
+        let mut tags = vec![0.0; TAGS];
         for id in ids {
             let hash = usize::try_from(hash.of_id(LeaseId::new(*id).unwrap())).unwrap();
             buckets[hash % BUCKETS] += 1.0;
@@ -92,12 +93,15 @@ mod tests {
 
     /// The probes needed to find one of these IDs in a full index.
     fn steps(key: u128, ids: &[i64]) -> f64 {
-        let (hash, mut taken, mut steps) = (KeyedHash::new(key), vec![false; BUCKETS], 0);
+        let hash = KeyedHash::new(key);
+        let mut taken = vec![false; BUCKETS];
+        let mut steps = 0;
         let ids = &ids[..BUCKETS / 8 * 5];
         for id in ids {
             let mut at = usize::try_from(hash.of_id(LeaseId::new(*id).unwrap())).unwrap();
             while core::mem::replace(&mut taken[at % BUCKETS], true) {
-                (at, steps) = (at + 1, steps + 1);
+                at = at + 1;
+                steps = steps + 1;
             }
             steps += 1;
         }

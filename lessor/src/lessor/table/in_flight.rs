@@ -32,7 +32,8 @@ impl InFlight {
             self.stale_resets -= 1;
             return false;
         }
-        (self.checkpoints, self.stale_resets) = (0, 0);
+        self.checkpoints = 0;
+        self.stale_resets = 0;
         true
     }
 

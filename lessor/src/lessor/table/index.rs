@@ -53,7 +53,8 @@ impl Index {
     /// Finds the entry that `is_it` accepts, or a vacancy. `is_it` may be passed an invalid slot.
     #[inline]
     pub(crate) fn find(&self, hash: u64, is_it: impl Fn(u32) -> bool) -> Result<Found, Vacant> {
-        let (mut at, part) = (lower_half(hash) & self.slots, self.part(hash));
+        let mut at = lower_half(hash) & self.slots;
+        let part = self.part(hash);
         let mut first_left = None;
         loop {
             let word = self.words[at as usize];
@@ -146,7 +147,8 @@ mod tests {
         /// Uses many colliding hashes and a small table, so that probes cross tombstones.
         #[test]
         fn lookups_match_map(steps in vec_of((0_u64..12, 0_u32..3), 1..400)) {
-            let (mut index, mut map) = (Index::with_capacity(10), BTreeMap::new());
+            let mut index = Index::with_capacity(10);
+            let mut map = BTreeMap::new();
             for (key, what) in steps {
                 let hash = ((key % 2) << 40) | (key % 5 * 7);
                 let slot = u32::try_from(key).unwrap();

@@ -141,7 +141,8 @@ mod tests {
         let mut items = Items::default();
         for number in (0..100).rev() {
             items.insert(item(number));
-            let (many, len) = (matches!(items, Items::Many(_)), items.len());
+            let many = matches!(items, Items::Many(_));
+            let len = items.len();
             assert_eq!((many, len), (len > knobs::INLINE_ITEMS.get(), 100 - number));
             assert!(items.after(None).cloned().eq((number..100).map(item)));
             assert!(items.after(Some(&item(90))).cloned().eq((number.max(91)..100).map(item)));

@@ -62,14 +62,16 @@ impl Held {
 
 impl Table {
     pub(crate) fn new(hash_key: u128) -> Self {
-        let (index, holders, hash) =
-            (Index::with_capacity(0), HashTable::new(), KeyedHash::new(hash_key));
+        let index = Index::with_capacity(0);
+        let holders = HashTable::new();
+        let hash = KeyedHash::new(hash_key);
         Self { rows: Vec::new(), index, holders, hash, by_id: None, by_expiry: None }
     }
 
     /// An empty table with the same key, and capacity for `leases`.
     pub(crate) fn emptied(&self, leases: usize) -> Self {
-        let (rows, index) = (Vec::with_capacity(leases), Index::with_capacity(leases));
+        let rows = Vec::with_capacity(leases);
+        let index = Index::with_capacity(leases);
         Self {
             rows,
             index,
@@ -217,8 +219,8 @@ impl Table {
 
     /// Removes a lease; the last one, if it is another, takes its slot.
     pub(crate) fn swap_remove(&mut self, found: Found) -> Row {
-        let (slot, last) =
-            (found.slot, u32::try_from(self.rows.len() - 1).expect("fewer than 2^32 leases"));
+        let slot = found.slot;
+        let last = u32::try_from(self.rows.len() - 1).expect("fewer than 2^32 leases");
         self.index.remove(found);
         if slot != last {
             let hash = self.hash.of_id(self.rows[last as usize].id);
@@ -290,7 +292,8 @@ impl Table {
 
     /// Moves the first items of a lease, at most `count`, to the end of `taken`.
     pub(crate) fn detach_first(&mut self, slot: u32, count: usize, taken: &mut Vec<Item>) {
-        let (row, before) = (self.row_mut(slot), taken.len());
+        let row = self.row_mut(slot);
+        let before = taken.len();
         let Some(cold) = &mut row.cold else { return };
         cold.items.take_first(count, taken);
         row.free_if_empty();
@@ -315,7 +318,8 @@ impl Table {
 
     /// Panics unless the indexes match the rows and no empty box is allocated.
     pub(crate) fn check(&self) {
-        let (indexed, leases) = (self.index.count(), self.rows.len());
+        let indexed = self.index.count();
+        let leases = self.rows.len();
         assert!(indexed == leases, "{indexed} leases are indexed, but there are {leases}");
         for (slot, row) in self.rows.iter().enumerate() {
             let found = self.find(row.id).map(|found| found as usize);
@@ -339,8 +343,9 @@ impl Table {
             }
         }
         assert!(held == self.holders.len(), "the item index has stale entries");
-        let (rows, index, items) =
-            (self.rows.capacity(), self.index.capacity(), self.holders.capacity());
+        let rows = self.rows.capacity();
+        let index = self.index.capacity();
+        let items = self.holders.capacity();
         assert!(
             rows <= 4 * leases.max(64) && index <= 16 * leases.max(64) && items <= 4 * held.max(64),
             "excess capacity: {rows} rows, {index} index entries, {items} items"
@@ -412,7 +417,8 @@ mod tests {
     #[test]
     fn table_shrinks_with_leases() {
         let mut table = table(10_000);
-        let (rows, index) = (table.rows.capacity(), table.index.capacity());
+        let rows = table.rows.capacity();
+        let index = table.index.capacity();
         for number in (1..=9_990).rev() {
             table.swap_remove(table.found(id(number)).unwrap());
         }

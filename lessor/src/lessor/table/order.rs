@@ -102,7 +102,8 @@ impl<K: Key> Order<K> {
 
     /// Panics unless it holds the keys of its rows and no others.
     pub(crate) fn check(&self, rows: &[Row]) {
-        let (held, taken) = (self.keys.len(), self.rows);
+        let held = self.keys.len();
+        let taken = self.rows;
         assert!(held == taken, "the order has {held} keys for {taken} rows");
         for row in &rows[..self.rows] {
             assert!(self.keys.contains(&K::of(row)), "lease {} is missing from the order", row.id);

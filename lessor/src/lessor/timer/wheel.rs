@@ -138,7 +138,8 @@ impl Wheel {
     /// Processes the buckets up to `now`: afterwards [`first`](Self::first) is later than `now` unless something is
     /// due.
     pub(crate) fn advance(&mut self, now: Instant, source: &impl Source) {
-        let (to, is_new) = (tick(now), self.front.is_drained());
+        let to = tick(now);
+        let is_new = self.front.is_drained();
         while let Some((start, level, bucket)) = self.next_bucket() {
             if start > to {
                 break;
@@ -191,7 +192,8 @@ impl Wheel {
     pub(crate) fn check(&self, source: &impl Source) {
         let mut found = 0;
         for due in self.front.iter() {
-            let (armed, slot) = (due.at, source.slot(&due));
+            let armed = due.at;
+            let slot = source.slot(&due);
             let node = self.nodes[slot as usize];
             assert!(
                 node.next == FRONT && node.armed == armed,
@@ -209,7 +211,8 @@ impl Wheel {
             assert!(left == level.occupied, "wrong occupancy mask at level {index}");
             while left != 0 {
                 let bucket = left.trailing_zeros() as usize;
-                let (mut slot, mut prev) = (level.heads[bucket], NIL);
+                let mut slot = level.heads[bucket];
+                let mut prev = NIL;
                 while slot != NIL {
                     let node = self.nodes[slot as usize];
                     assert!(node.prev == prev, "slot {slot} has a wrong prev link");
@@ -220,7 +223,8 @@ impl Wheel {
                         node.armed
                     );
                     found += 1;
-                    (slot, prev) = (node.next, slot);
+                    prev = slot;
+                    slot = node.next;
                 }
                 left &= left - 1;
             }
@@ -341,7 +345,8 @@ impl Wheel {
                 *level.heads.get_mut(usize::from(bucket))? = head;
             }
         }
-        let (nodes, front) = (record::all(record.nodes), Front::from_record(record.front));
+        let nodes = record::all(record.nodes);
+        let front = Front::from_record(record.front);
         Some(Self { nodes, front, levels, elapsed: record.elapsed, len: record.len })
     }
 }
@@ -565,7 +570,8 @@ mod tests {
 
     impl Both {
         fn new() -> Self {
-            let (wheel, model) = (Wheel::new(), BTreeMap::new());
+            let wheel = Wheel::new();
+            let model = BTreeMap::new();
             Self { wheel, rows: Vec::new(), model, now: 0, granted: 0 }
         }
 
@@ -670,11 +676,13 @@ mod tests {
         fn check(&self) -> Result<(), TestCaseError> {
             self.wheel.check(&self.rows);
             prop_assert_eq!(self.wheel.len(), self.model.len());
-            let (first, earliest) = (self.wheel.first(), self.earliest().map(|(at, _)| at));
+            let first = self.wheel.first();
+            let earliest = self.earliest().map(|(at, _)| at);
             prop_assert_eq!(first.is_some(), earliest.is_some());
             prop_assert!(first <= earliest, "{first:?} is after {earliest:?}");
             for (slot, row) in (0..).zip(&self.rows) {
-                let (armed, at) = (self.wheel.armed(slot), self.model.get(&row.id).copied());
+                let armed = self.wheel.armed(slot);
+                let at = self.model.get(&row.id).copied();
                 prop_assert_eq!(armed.is_some(), at.is_some(), "slot {}", slot);
                 prop_assert!(armed <= at, "slot {slot} is armed for {armed:?} and due at {at:?}");
             }

@@ -21,7 +21,8 @@ fn renew_and_role_change_allocations() {
         let mut lessor = Lessor::new(&Config::default());
         lessor.promote(NOW, Duration::ZERO);
         for number in 1..=leases {
-            let (id, ttl) = (LeaseId::new(number).unwrap(), Ttl::from_secs(60));
+            let id = LeaseId::new(number).unwrap();
+            let ttl = Ttl::from_secs(60);
             lessor.apply(NOW, Command::Grant { id, ttl }).unwrap();
             while lessor.poll_effect().is_some() {}
         }
@@ -55,7 +56,8 @@ fn bytes_of_a_lease(items: i64) -> i64 {
     let held = measure(|| {
         lessor.promote(NOW, Duration::ZERO);
         for number in 1..=LEASES {
-            let (id, ttl) = (LeaseId::new(number).unwrap(), Ttl::from_secs(60));
+            let id = LeaseId::new(number).unwrap();
+            let ttl = Ttl::from_secs(60);
             lessor.apply(NOW, Command::Grant { id, ttl }).unwrap();
             let items = (0..items).map(|item| format!("{number:08}/{item}").into()).collect();
             lessor.apply(NOW, Command::Attach { id, items }).unwrap();

@@ -629,7 +629,8 @@ fn late_renew_does_not_retain_lease() {
     let mut host = Host::primary();
     host.grant(1, 10).unwrap();
     host.checkpoint(1, Some(9));
-    let (now, in_time) = (Instant::from_secs(11), Instant::from_secs(9));
+    let now = Instant::from_secs(11);
+    let in_time = Instant::from_secs(9);
     host.lessor.renew_received_at(now, now, Ticket(1), id(1));
     host.lessor.renew_received_at(now, in_time, Ticket(2), id(1));
     host.to(now);
@@ -879,7 +880,8 @@ fn bounded_listing_ends_despite_renews() {
     }
     let first = host.lessor.leases(LeaseOrder::Expiry, None, 1)[0].expiry.unwrap();
     let order = LeaseOrder::ExpiryUntil(first + secs(10));
-    let (mut last, mut pages) = (None, 0);
+    let mut last = None;
+    let mut pages = 0;
     loop {
         let page = host.lessor.leases(order, last.as_ref(), 7);
         let Some(lease) = page.last() else { break };
@@ -959,7 +961,8 @@ fn writes_add_up_to_snapshot() {
     host.checkpoint(3, Some(50));
     host.detach(4, &["own4"]).unwrap();
     host.revoke(2).unwrap();
-    let (mut leases, mut items) = (BTreeMap::new(), BTreeMap::new());
+    let mut leases = BTreeMap::new();
+    let mut items = BTreeMap::new();
     for effect in host.take() {
         match effect {
             Effect::Write(Write::PutLease(record)) => drop(leases.insert(record.id, record)),
@@ -983,7 +986,8 @@ const NONE: [i64; 0] = [];
 
 /// The ids of all leases, page by page.
 fn listed(lessor: &Lessor, order: LeaseOrder) -> Vec<i64> {
-    let (mut ids, mut last) = (Vec::new(), None);
+    let mut ids = Vec::new();
+    let mut last = None;
     loop {
         let page = lessor.leases(order, last.as_ref(), 3);
         ids.extend(page.iter().map(|lease| lease.record.id.get()));

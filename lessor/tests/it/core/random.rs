@@ -411,7 +411,8 @@ impl Adapter {
                     effects.push(Effect::RangeDelete(RangeDelete { lease: *lease, items: vec![] }));
                 }
                 (Bug::StrayRangeDelete, Effect::Write(Write::PutLease(record))) => {
-                    let (lease, items) = (record.id, vec![]);
+                    let lease = record.id;
+                    let items = vec![];
                     effects.push(Effect::RangeDelete(RangeDelete { lease, items }));
                 }
                 (Bug::EmptyBatch, Effect::Expired(batch)) => batch.leases.clear(),
@@ -790,7 +791,8 @@ impl Harness {
     }
 
     fn compare(&mut self) -> TestCaseResult {
-        let (core, model) = (&self.adapter.core, &self.model);
+        let core = &self.adapter.core;
+        let model = &self.model;
         core.check();
         let snapshot = core.snapshot();
         prop_assert_eq!(&snapshot, &model.snapshot());
@@ -874,7 +876,8 @@ impl Harness {
             prop_assert!(answered.insert(*ticket), "{ticket:?} was forgotten, and is answered");
         }
         prop_assert!(answered.iter().eq(self.tickets.keys()), "every renew is answered");
-        let (limit, window) = (self.model.limit(), self.model.window());
+        let limit = self.model.limit();
+        let window = self.model.window();
         for (first, at) in self.left.iter().enumerate() {
             let together = self.left[first..].iter().take_while(|left| *left - at < window).count();
             prop_assert!(together <= limit, "{together} leave in the window from {at}");

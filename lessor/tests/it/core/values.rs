@@ -115,7 +115,8 @@ fn item_map_lookup_by_key() {
 
 #[test]
 fn display_tickets_commands_and_requests() {
-    let (id, ttl) = (id(7), Ttl::from_secs(10));
+    let id = id(7);
+    let ttl = Ttl::from_secs(10);
     let items = || vec![Item::from("a"), Item::from("ö")];
     let checkpoints = [Some(Ttl::from_millis(500)), None];
     let checkpoints = checkpoints.map(|remaining| Checkpoint { id, remaining }).to_vec();
@@ -178,7 +179,8 @@ fn display_tickets_commands_and_requests() {
 
 #[test]
 fn instant_arithmetic_saturates() {
-    let (moment, span) = (Instant::from_secs(10), Duration::from_secs(3));
+    let moment = Instant::from_secs(10);
+    let span = Duration::from_secs(3);
     assert_eq!(moment + span, Instant::from_secs(13));
     assert_eq!(moment - span, Instant::from_secs(7));
     assert_eq!(moment - Instant::from_secs(7), span);
@@ -273,7 +275,8 @@ fn member_fork_is_independent() {
         let mut outputs = Vec::new();
         while let Some(output) = member.poll_output() {
             if let Output::Propose(proposal) = &output {
-                let (index, term) = (member.applied().next(), proposal.term);
+                let index = member.applied().next();
+                let term = proposal.term;
                 member.handle_committed(
                     now,
                     vec![Entry { index, term, proposal: Some(proposal.clone()) }],

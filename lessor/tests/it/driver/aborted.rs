@@ -22,10 +22,12 @@ async fn abort_holds_lock_until_commit_ends() {
         started.send(()).unwrap();
         gate.recv().map_err(|error| error.to_string())
     });
-    let (runtime, log) = (TokioRuntime::new(), LocalLog::new());
+    let runtime = TokioRuntime::new();
+    let log = LocalLog::new();
     let (leases, driver) = Driver::open(&Config::default(), runtime, store, log).await.unwrap();
     let engine = tokio::spawn(driver.run());
-    let (kept, revoked) = (LeaseId::new(7).unwrap(), LeaseId::new(8).unwrap());
+    let kept = LeaseId::new(7).unwrap();
+    let revoked = LeaseId::new(8).unwrap();
     for id in [kept, revoked] {
         leases.grant(Some(id), DAY).await.unwrap();
         leases.attach(id, [format!("item of {id}")]).await.unwrap();

@@ -34,7 +34,8 @@ async fn items(leases: &Handle, session: &Session) -> Vec<Item> {
 #[tokio::test(start_paused = true)]
 async fn lock_waiters_are_fifo() {
     let leases = engine().await;
-    let ((session, own), (_, other)) = (contender(&leases).await, contender(&leases).await);
+    let (session, own) = contender(&leases).await;
+    let (_, other) = contender(&leases).await;
     let index = async || leases.detach(session.lease(), ["none"]).await.unwrap().0;
     let mut guard = own.lock().await.unwrap();
     let mut waiters = Vec::new();
@@ -43,7 +44,8 @@ async fn lock_waiters_are_fifo() {
         sleep(SECOND).await;
     }
     for waiter in waiters {
-        let (before, token) = (index().await, guard.token());
+        let before = index().await;
+        let token = guard.token();
         sleep(60 * SECOND).await;
         assert!(!waiter.is_finished());
         guard.unlock().await.unwrap();
@@ -56,7 +58,8 @@ async fn lock_waiters_are_fifo() {
 #[tokio::test(start_paused = true)]
 async fn concurrent_try_lock() {
     let leases = engine().await;
-    let ((_, first), (session, second)) = (contender(&leases).await, contender(&leases).await);
+    let (_, first) = contender(&leases).await;
+    let (session, second) = contender(&leases).await;
     let (won, lost) = tokio::join!(first.try_lock(), second.try_lock());
     assert!(matches!((&won, lost), (Ok(Some(_)), Ok(None))));
     for wait in [Duration::ZERO, SECOND] {
@@ -97,7 +100,8 @@ async fn lock_loss_cancels_work() {
 async fn session_lifetime() {
     let leases = engine().await;
     let (session, mutex) = contender(&leases).await;
-    let (id, guard) = (session.lease(), mutex.lock().await.unwrap());
+    let id = session.lease();
+    let guard = mutex.lock().await.unwrap();
     drop((session, mutex));
     guard.run(sleep(60 * SECOND)).await.unwrap();
     drop(guard);
@@ -137,8 +141,10 @@ async fn name_limits_and_key_layout() {
     let election = Election::new(&session, "a").unwrap();
     assert!(matches!(election.campaign([0; 16_385]).await, Err(Error::ValueTooLong { .. })));
 
-    let (leadership, guard) = (election.campaign("v").await.unwrap(), mutex.lock().await.unwrap());
-    let (elected, locked) = (leadership.token().0, guard.token().0);
+    let leadership = election.campaign("v").await.unwrap();
+    let guard = mutex.lock().await.unwrap();
+    let elected = leadership.token().0;
+    let locked = guard.token().0;
     let expected = [
         format!("lessor.queue/election/1:a/leader/{elected:020}/v"),
         format!("lessor.queue/election/1:a/ticket/{elected:020}"),

@@ -63,8 +63,10 @@ struct Engine {
 
 impl Engine {
     async fn after(events: impl IntoIterator<Item = LogEvent>) -> Self {
-        let ((sender, calls), (script, receiver)) = (unbounded_channel(), unbounded_channel());
-        let (log, backend) = (ScriptedLog(sender, receiver), MemoryBackend::new());
+        let (sender, calls) = unbounded_channel();
+        let (script, receiver) = unbounded_channel();
+        let log = ScriptedLog(sender, receiver);
+        let backend = MemoryBackend::new();
         let (handle, driver) =
             Driver::open(&Config::default(), TokioRuntime::new(), backend, log).await.unwrap();
         events.into_iter().for_each(|event| script.send(event).unwrap());

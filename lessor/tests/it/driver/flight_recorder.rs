@@ -14,7 +14,8 @@ use lessor::{
 use tokio::task::JoinHandle;
 
 async fn open(recorder: FlightRecorder) -> (Handle, JoinHandle<()>) {
-    let (config, runtime) = (Config::default(), TokioRuntime::new());
+    let config = Config::default();
+    let runtime = TokioRuntime::new();
     let engine = Driver::open(&config, runtime, MemoryBackend::new(), LocalLog::new());
     let (handle, driver) = engine.await.unwrap();
     let engine = driver.observe(recorder);
@@ -41,7 +42,8 @@ async fn stop(leases: Handle, engine: JoinHandle<()>) {
 
 /// Replays the files, and returns why each was started and how many outputs were reproduced.
 fn replay(files: &[impl AsRef<Path>]) -> (Vec<Begin>, usize) {
-    let (mut begins, mut outputs) = (Vec::new(), 0);
+    let mut begins = Vec::new();
+    let mut outputs = 0;
     let mut member: Option<Member> = None;
     for file in files {
         let bytes = fs::read(file).unwrap();
@@ -159,7 +161,8 @@ fn large_state_is_recorded_once() {
         LeaseRecord { id: LeaseId::new(7).unwrap(), ttl: Ttl::from_secs(60), remaining: None };
     let item = |number: u8| (Item::from(&vec![number; 1 << 20][..]), record.id);
     let snapshot = Snapshot { leases: vec![record], items: (0..40).map(item).collect() };
-    let (config, applied) = (Config::default(), LogIndex(2));
+    let config = Config::default();
+    let applied = LogIndex(2);
     let member =
         Member::new(&config, &StateAt { applied, snapshot, ..StateAt::default() }).unwrap();
     let mut recorder = FlightRecorder::create(directory.path()).unwrap();

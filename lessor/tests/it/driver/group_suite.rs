@@ -204,7 +204,8 @@ impl Log for SharedLog {
         } else if group.has(Bug::LabelsSnapshotWithLastIndex) {
             state.applied = LogIndex(group.members[&self.member].delivered as u64);
         }
-        let (applied, isolated) = (state.applied.0.try_into().unwrap(), group.isolated);
+        let applied = state.applied.0.try_into().unwrap();
+        let isolated = group.isolated;
         for (member, seat) in &mut group.members {
             if isolated != Some(*member) && seat.delivered < applied {
                 seat.delivered = applied;

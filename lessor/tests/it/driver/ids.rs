@@ -83,7 +83,8 @@ async fn open(path: &Path) -> Handle {
 }
 
 async fn driven(store: impl Backend, config: &Config) -> Handle {
-    let (runtime, log) = (TokioRuntime::new(), LocalLog::new());
+    let runtime = TokioRuntime::new();
+    let log = LocalLog::new();
     let (handle, driver) = Driver::open(config, runtime, store, log).await.unwrap();
     drop(tokio::spawn(driver.run()));
     handle

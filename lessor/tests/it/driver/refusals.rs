@@ -18,8 +18,9 @@ fn remote(
     claims: Vec<Option<RequestError>>,
     on_watch: fn(Handle, Watcher),
 ) -> Handle {
-    let ((mut proxy, handle), engine, mut claims) =
-        (Proxy::new(None), engine.clone(), claims.into_iter());
+    let (mut proxy, handle) = Proxy::new(None);
+    let engine = engine.clone();
+    let mut claims = claims.into_iter();
     tokio::spawn(async move {
         while let Some(call) = proxy.recv().await {
             match call {
@@ -71,9 +72,11 @@ async fn items(engine: &Handle, session: &Session) -> Vec<Item> {
 async fn lock_holds_without_its_ticket() {
     let engine = engine().await;
     let (session, own) = contender(&remote(&engine, vec![None, Some(REFUSED)], relay)).await;
-    let (guard, (_, other)) = (own.lock().await.unwrap(), contender(&engine).await);
+    let guard = own.lock().await.unwrap();
+    let (_, other) = contender(&engine).await;
     assert!(other.try_lock().await.unwrap().is_none());
-    let (token, waiter) = (guard.token(), tokio::spawn(async move { other.lock().await }));
+    let token = guard.token();
+    let waiter = tokio::spawn(async move { other.lock().await });
     sleep(MINUTE).await;
     assert!(guard.is_valid() && !waiter.is_finished());
     guard.unlock().await.unwrap();
@@ -85,7 +88,8 @@ async fn lock_holds_without_its_ticket() {
 async fn lock_holds_without_its_watch() {
     let engine = engine().await;
     let (session, mutex) = contender(&remote(&engine, Vec::new(), refuse_items)).await;
-    let (guard, ticket) = (mutex.lock().await.unwrap(), items(&engine, &session).await);
+    let guard = mutex.lock().await.unwrap();
+    let ticket = items(&engine, &session).await;
     assert!(guard.is_valid());
     engine.detach(session.lease(), ticket).await.unwrap();
     assert_eq!(guard.lost().await, Error::LockLost);
@@ -93,7 +97,8 @@ async fn lock_holds_without_its_watch() {
 
 #[tokio::test(start_paused = true)]
 async fn refused_retry_leaves_no_item() {
-    let (engine, claims) = (engine().await, vec![Some(RequestError::Unknown), Some(REFUSED)]);
+    let engine = engine().await;
+    let claims = vec![Some(RequestError::Unknown), Some(REFUSED)];
     let (session, mutex) = contender(&remote(&engine, claims, relay)).await;
     assert_eq!(mutex.lock().await.unwrap_err(), Error::Call(REFUSED.into()));
     assert_eq!(items(&engine, &session).await, []);

@@ -182,7 +182,8 @@ async fn stop_drains_and_is_idempotent() {
 #[tokio::test(start_paused = true)]
 async fn stop_fails_pending_renews() {
     let engine = Engine::open().await;
-    let (handle, mut expired) = (&engine.handle, engine.handle.expired().await.unwrap());
+    let handle = &engine.handle;
+    let mut expired = engine.handle.expired().await.unwrap();
     engine.fill_subscriber().await;
     handle.grant(Some(id(7)), 2 * SECOND).await.unwrap();
     advance(3 * SECOND).await;
@@ -205,7 +206,8 @@ async fn stop_fails_pending_renews() {
 async fn stop_with_queue_full_of_renews() {
     let config = Config::default().with_queue(2.try_into().unwrap());
     let engine = Engine::start(&config, false).await;
-    let (handle, _expired) = (&engine.handle, engine.handle.expired().await.unwrap());
+    let handle = &engine.handle;
+    let _expired = engine.handle.expired().await.unwrap();
     engine.fill_subscriber().await;
     handle.grant(Some(id(7)), 2 * SECOND).await.unwrap();
     advance(3 * SECOND).await;
@@ -316,7 +318,9 @@ async fn dropped_driver_fails_all_callers() {
 /// A panic must not be reported as a clean stop.
 #[tokio::test(start_paused = true)]
 async fn driver_panic_fails_all_callers() {
-    let (config, runtime, taken) = (Config::default(), TokioRuntime::new(), Arc::default());
+    let config = Config::default();
+    let runtime = TokioRuntime::new();
+    let taken = Arc::default();
     let engine = Engine::with(&config, false, runtime, Panics, taken).await;
 
     let answer = engine.handle.grant(Some(id(7)), SECOND).await;
@@ -664,7 +668,8 @@ async fn slow_subscriber_without_timeout() {
         .with_subscriber_timeout(Duration::MAX);
     let engine = Engine::start(&config, false).await;
     let handle = &engine.handle;
-    let (mut slow, mut fast) = (handle.expired().await.unwrap(), handle.expired().await.unwrap());
+    let mut slow = handle.expired().await.unwrap();
+    let mut fast = handle.expired().await.unwrap();
     let fast = tokio::spawn(async move {
         let mut seen = Vec::new();
         while let Some(batch) = fast.recv().await {
@@ -891,7 +896,8 @@ async fn paginate_leases() {
         (LeaseOrder::Id, (1..=10).collect::<Vec<_>>()),
         (LeaseOrder::Expiry, (1..=10).rev().collect()),
     ] {
-        let (mut listed, mut last) = (Vec::new(), None);
+        let mut listed = Vec::new();
+        let mut last = None;
         loop {
             let page = engine.handle.leases(order, last, 3).await.unwrap();
             assert!(page.len() <= 3);
@@ -907,7 +913,8 @@ async fn paginate_leases() {
 async fn backend_chosen_at_runtime() {
     let (gate, gated) = gate(false);
     let backend: Box<dyn Backend> = Box::new(gated);
-    let (config, log) = (Config::default(), TestLog::new(&LogSwitch::default()));
+    let config = Config::default();
+    let log = TestLog::new(&LogSwitch::default());
     let (handle, driver) = Driver::open(&config, TokioRuntime::new(), backend, log).await.unwrap();
     tokio::spawn(driver.run());
     handle.grant(Some(id(7)), 60 * SECOND).await.unwrap();
@@ -1047,7 +1054,8 @@ async fn unresponsive_log_gives_unknown_outcome() {
     let error = engine.handle.renew(id(7)).await.unwrap_err();
 
     assert!(matches!(error, CallError::Request(RequestError::Unknown)), "{error:?}");
-    let (after, request_timeout) = (tokio_now() - asked, Config::default().request_timeout);
+    let after = tokio_now() - asked;
+    let request_timeout = Config::default().request_timeout;
     assert!((request_timeout..request_timeout + TICK).contains(&after), "after {after:?}");
 }
 
@@ -1170,7 +1178,8 @@ struct GatedBackend {
 }
 
 fn gate(held: bool) -> (Gate, GatedBackend) {
-    let (store, commits) = (Arc::default(), Arc::default());
+    let store = Arc::default();
+    let commits = Arc::default();
     let (sender, begun) = mpsc::unbounded_channel();
     let (permit, permits) = blocking::channel();
     let backend = GatedBackend {

@@ -50,7 +50,8 @@ impl Owner {
         turns: usize,
         work: impl Future<Output = T> + Send + 'static,
     ) -> Option<T> {
-        let (other, (sender, mut output)) = (runtime(), oneshot::channel());
+        let other = runtime();
+        let (sender, mut output) = oneshot::channel();
         other.spawn(async move { drop(sender.send(work.await)) });
         for _ in 0..turns {
             other.block_on(tokio::task::yield_now());
@@ -75,7 +76,8 @@ fn shutdown_during_acquire_leaves_no_item() {
         let _held = is_contended.then(|| owner.runtime.block_on(hold));
         let before = owner.items();
         for turns in 0..TURNS {
-            let (mutex, election) = (mutex.clone(), election.clone());
+            let mutex = mutex.clone();
+            let election = election.clone();
             owner.run_elsewhere(turns, async move {
                 let _leadership =
                     if is_campaign { Some(election.campaign("").await) } else { None };

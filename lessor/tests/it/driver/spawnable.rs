@@ -35,7 +35,8 @@ fn driver<R: Runtime, B: Backend, L: Log>(runtime: R, backend: B, log: L) {
 }
 
 fn driver_on_a_boxed_backend(backend: Box<dyn Backend>) {
-    let (runtime, log) = (TokioRuntime::new(), LocalLog::new());
+    let runtime = TokioRuntime::new();
+    let log = LocalLog::new();
     spawn!(Driver::open(&Config::default(), runtime, backend, log).await.unwrap().1.run());
 }
 

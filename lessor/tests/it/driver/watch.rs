@@ -12,11 +12,12 @@ async fn watch_yields_holders_then_changes() {
     let two = leases.grant(None, Ttl::from_secs(5)).await.unwrap().id;
     let item = Item::from;
     leases.attach(one, ["ab", "a", "abc", "b"]).await.unwrap();
-    let (prefix, single) =
-        (leases.watch_prefix("ab").await.unwrap(), leases.watch("ab").await.unwrap());
+    let prefix = leases.watch_prefix("ab").await.unwrap();
+    let single = leases.watch("ab").await.unwrap();
     leases.attach(two, ["a", "ab"]).await.unwrap();
     leases.detach(one, ["abc", "b"]).await.unwrap();
-    let (moved, expired) = (Attached(item("ab"), two), Revoked(item("ab"), two));
+    let moved = Attached(item("ab"), two);
+    let expired = Revoked(item("ab"), two);
     let holders =
         |keys: &[&'static str]| Holders(keys.iter().map(|key| (item(key), one)).collect());
     for (mut watch, events) in [

@@ -266,7 +266,8 @@ impl Draw for Input {
             },
             1: Self::ForgetRenew { .. } => Self::ForgetRenew { ticket: any(g), id: any(g) },
             2: Self::Promote { .. } => {
-                let (short, extend) = (Duration::from_millis(below(g, 2_000)), any(g));
+                let short = Duration::from_millis(below(g, 2_000));
+                let extend = any(g);
                 Self::Promote { extend: pick(g, &[short, short, short, extend]) }
             },
             1: Self::Demote => Self::Demote,

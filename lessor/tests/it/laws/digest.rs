@@ -52,7 +52,8 @@ struct Pair {
 
 impl Arbitrary for Pair {
     fn arbitrary(g: &mut Gen) -> Self {
-        let (before, one) = (any(g), any(g));
+        let before = any(g);
+        let one = any(g);
         let other = std::iter::repeat_with(|| any(g)).find(|other| are_disjoint(&one, other));
         Self { before, one, other: other.expect("it goes on until there is one") }
     }
@@ -68,7 +69,8 @@ fn commutes(digest: fn(&Applied) -> u64, Pair { before, one, other }: &Pair) -> 
     let mut back = apply(before.iter().chain([other, one]));
     equal(&back.lessor.snapshot(), &there.lessor.snapshot(), "the state depends on the order")?;
     equal(&digest(&back), &digest(&there), "the digest depends on the order")?;
-    let (first, last) = (there.results.pop(), back.results.pop());
+    let first = there.results.pop();
+    let last = back.results.pop();
     equal(&back.results.pop(), &first, "the second one's result depends on the order")?;
     equal(&last, &there.results.pop(), "the first one's result depends on the order")
 }
@@ -126,7 +128,8 @@ fn distinguishes_states(
     digest: fn(&Applied) -> u64,
     Ends { before, one, other }: &Ends,
 ) -> Outcome {
-    let (one, other) = (apply(before.iter().chain(one)), apply(before.iter().chain(other)));
+    let one = apply(before.iter().chain(one));
+    let other = apply(before.iter().chain(other));
     let states = (one.lessor.snapshot(), other.lessor.snapshot());
     if states.0 == states.1 {
         ensure(digest(&one) == digest(&other), || "one state has two digests".into())

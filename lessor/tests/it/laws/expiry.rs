@@ -90,7 +90,8 @@ impl Arbitrary for Pile {
 type Dues = BTreeMap<LeaseId, Instant>;
 
 fn smoothing(smooth: fn(&Pile) -> Dues, pile: &Pile) -> Outcome {
-    let (before, after) = (as_they_pile_up(pile), smooth(pile));
+    let before = as_they_pile_up(pile);
+    let after = smooth(pile);
     let mut in_order: Vec<(Instant, LeaseId)> = before.iter().map(|(id, at)| (*at, *id)).collect();
     in_order.sort_unstable();
     let rate = pile.rate.get() as usize;
@@ -149,15 +150,18 @@ fn as_they_pile_up(pile: &Pile) -> Dues {
 fn second_by_second(pile: &Pile) -> Dues {
     let mut in_order: Vec<_> = as_they_pile_up(pile).into_iter().collect();
     in_order.sort_unstable_by_key(|(id, at)| (*at, *id));
-    let (mut second, mut many) = (0, 0);
+    let mut second = 0;
+    let mut many = 0;
     let most = target(pile.rate.get() as usize);
     for (_, at) in &mut in_order {
         let own = at.as_nanos() / 1_000_000_000;
         if own > second {
-            (second, many) = (own, 0);
+            second = own;
+            many = 0;
         }
         if many == most {
-            (second, many) = (second + 1, 0);
+            second = second + 1;
+            many = 0;
         }
         many += 1;
         *at = (*at).max(Instant::from_secs(second));

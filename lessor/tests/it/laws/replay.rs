@@ -74,14 +74,17 @@ fn time_is_monotonic(replay: fn(&Record) -> Vec<Seen>, Any(life): &Any<Vec<Step>
         latest = latest.max(*now);
         (latest, input.clone())
     });
-    let (found, expected) = (replay(&record), replay(&forward.collect()));
+    let found = replay(&record);
+    let expected = replay(&forward.collect());
     equal(&found, &expected, "going back is seen")
 }
 
 fn early_is_harmless(replay: fn(&Record) -> Vec<Seen>, Any(life): &Any<Vec<Step>>) -> Outcome {
     let record = live(life);
     let plain = replay(&record);
-    let (mut longer, mut added, mut latest) = (Record::new(), Vec::new(), Instant::ZERO);
+    let mut longer = Record::new();
+    let mut added = Vec::new();
+    let mut latest = Instant::ZERO;
     for (position, (now, input)) in record.iter().enumerate() {
         let due = position.checked_sub(1).and_then(|before| plain[before].timeout);
         let due = due.unwrap_or(Instant::MAX).as_nanos();
@@ -150,7 +153,8 @@ struct Host {
 
 /// Records a run that begins with a promotion.
 fn live(steps: &[Step]) -> Record {
-    let (lessor, now) = (Lessor::new(&config()), Instant::from_secs(10));
+    let lessor = Lessor::new(&config());
+    let now = Instant::from_secs(10);
     let mut host = Host { lessor, now, asked: Vec::new(), record: Vec::new() };
     host.call(Input::Promote { extend: Duration::ZERO });
     for step in steps {
@@ -291,10 +295,12 @@ fn one_step_behind(record: &Record) -> Vec<Seen> {
 
 /// Like a host that counts every clock step as elapsed time.
 fn with_every_step_as_progress(record: &Record) -> Vec<Seen> {
-    let (mut sum, mut before) = (Instant::ZERO, Instant::ZERO);
+    let mut sum = Instant::ZERO;
+    let mut before = Instant::ZERO;
     let counted = record.iter().map(|(now, input)| {
         let step = now.saturating_since(before).max(before.saturating_since(*now));
-        (sum, before) = (sum.saturating_add(step), *now);
+        sum = sum.saturating_add(step);
+        before = *now;
         (sum, input.clone())
     });
     as_data(&counted.collect())

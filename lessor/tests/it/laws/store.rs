@@ -72,8 +72,10 @@ fn same_as_memory(stored: fn(Transaction) -> Transaction, commits: &Commits) -> 
     let wild = commits.wild.iter().cloned();
     for transaction in transactions(&commits.log).into_iter().chain(wild) {
         let transaction = follow(&memory, transaction);
-        let (one, other) = (memory.commit(transaction.clone()), redb.commit(stored(transaction)));
-        let (one, other) = (format!("{one:?}"), format!("{other:?}"));
+        let one = memory.commit(transaction.clone());
+        let other = redb.commit(stored(transaction));
+        let one = format!("{one:?}");
+        let other = format!("{other:?}");
         ensure(one == other, || format!("redb says {other} where memory says {one}"))?;
         holds_the_same(&mut redb, &mut memory)?;
     }

@@ -97,7 +97,8 @@ fn ttl_as_span(convert: fn(Ttl) -> Duration, &Any(ttl): &Any<Ttl>) -> Outcome {
 }
 
 fn stored(convert: fn(Duration) -> Ttl, &Any(asked): &Any<Duration>) -> Outcome {
-    let (id, ttl) = (const { LeaseId::new(7).unwrap() }, convert(asked));
+    let id = const { LeaseId::new(7).unwrap() };
+    let ttl = convert(asked);
     let mut lessor = Lessor::new(&Config::default());
     let result = lessor.apply(Instant::ZERO, Command::Grant { id, ttl });
     match lessor.lookup(id).map(|lease| lease.record) {

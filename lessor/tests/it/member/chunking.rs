@@ -161,7 +161,8 @@ fn blocked_renew_overtakes_partial_apply() {
     commit(&mut member, [attach]);
     assert!(member.is_applying());
     assert_eq!(answers(&mut member), [], "one of them may revoke the lease");
-    let (index, term) = (LogIndex(5), Term(1));
+    let index = LogIndex(5);
+    let term = Term(1);
     member.handle_committed(NOW, vec![Entry { index, term, proposal: None }]);
     assert!(member.is_applying());
     let renewed = Ok(Response::Renewed { ttl: Ttl::from_secs(30) });
@@ -214,7 +215,8 @@ fn checkpoints_are_chunked() {
         lessor.apply(NOW, Command::Grant { id: id(number), ttl: Ttl::from_secs(3_600) }).unwrap();
     }
     effects(&mut lessor);
-    let (later, mut proposed) = (NOW + Duration::from_secs(600), Vec::new());
+    let later = NOW + Duration::from_secs(600);
+    let mut proposed = Vec::new();
     while lessor.poll_timeout().is_some_and(|at| at <= later) {
         lessor.handle_timeout(later);
         let checkpoints = effects(&mut lessor).into_iter().map(|effect| {

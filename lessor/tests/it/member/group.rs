@@ -106,7 +106,8 @@ impl Group {
         let now = self.move_clock(member, step.pass);
         self.count_action(member, &step.action);
         let node = &self.harness.nodes[member];
-        let (term, pending) = (node.member().term(), node.pending.len());
+        let term = node.member().term();
+        let pending = node.pending.len();
         let run = AssertUnwindSafe(|| self.harness.step(now, member, step.action.clone()));
         match catch_unwind(run) {
             Ok(Ok(outputs)) => outputs.iter().for_each(|output| self.count(kind(output), true)),
@@ -144,7 +145,8 @@ impl Group {
 
     fn move_clock(&mut self, member: usize, pass: Pass) -> Instant {
         let next = self.harness.nodes[member].member().poll_timeout().map_or(0, Instant::as_nanos);
-        let (peer, timeout) = (&mut self.peers[member], self.settings.config.request_timeout);
+        let peer = &mut self.peers[member];
+        let timeout = self.settings.config.request_timeout;
         peer.clock = match pass {
             Pass::Stay => peer.clock,
             Pass::Ahead(span) => peer.clock.saturating_add(nanos(span)),
@@ -160,7 +162,8 @@ impl Group {
     fn count_action(&mut self, member: usize, action: &Action) {
         let harness::Group { log, nodes, .. } = &self.harness;
         let primaries = nodes.iter().filter(|node| node.member().is_primary()).count();
-        let (applied, reads) = (nodes[member].member().applied().0, &nodes[member].reads);
+        let applied = nodes[member].member().applied().0;
+        let reads = &nodes[member].reads;
         if let Action::Deliver { entries, again } = *action {
             let is_new =
                 |entry: &&Entry| (applied + 1..=applied + entries).contains(&entry.index.0);
@@ -195,7 +198,8 @@ impl Group {
     }
 
     fn weighted_actions(&self, number: usize) -> Vec<(u32, BoxedStrategy<Action>)> {
-        let (log, node) = (&self.harness.log, &self.harness.nodes[number]);
+        let log = &self.harness.log;
+        let node = &self.harness.nodes[number];
         let member = node.member();
         let restart = any::<bool>().prop_map(|kept| Action::Restart { kept }).boxed();
         if member.is_stopped() {

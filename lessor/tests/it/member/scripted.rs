@@ -30,7 +30,8 @@ fn time_to_live_and_item_pages() {
     };
     assert_eq!((found.record.id, found.items), (id(7), 10));
     assert!(found.remaining <= Duration::from_secs(10));
-    let (mut seen, mut after) = (Vec::new(), None);
+    let mut seen = Vec::new();
+    let mut after = None;
     loop {
         let request = Request::Items { id: id(7), after: after.clone(), limit: 4 };
         let Response::Items(Some(page)) = submit(request) else { panic!("the lease is there") };
@@ -450,7 +451,8 @@ fn revoke_awaits_in_flight_grant() {
     let mut lost = host.member.clone();
     lost.handle_committed(host.now, vec![entry(2, 1, Some(nothing.clone()))]);
     let mut other = Host { member: lost, unseen: Vec::new(), ..Host::new() };
-    (other.now, other.asked) = (host.now, host.asked);
+    other.now = host.now;
+    other.asked = host.asked;
     other.sleep(3);
     other.confirm();
     assert_eq!(other.proposals()[0].command, Command::Revoke { id: id(7) });
@@ -555,7 +557,8 @@ fn state_is_independent_of_delivery() {
         .collect();
     let mut ends = Vec::new();
     for (config, size, leads) in [(Config::default(), 1, true), (slow, 37, false)] {
-        let (mut store, mut host) = (MemoryBackend::new(), Host::with(&config));
+        let mut store = MemoryBackend::new();
+        let mut host = Host::with(&config);
         if leads {
             host.member.handle_role(host.now, leader(1, 0));
         }
@@ -736,7 +739,8 @@ impl Host {
 
     /// Takes the outputs that `pick` picks, and leaves the others.
     fn pick<T>(&mut self, pick: impl Fn(&Output) -> Option<T>) -> Vec<T> {
-        let (mut picked, mut left) = (Vec::new(), Vec::new());
+        let mut picked = Vec::new();
+        let mut left = Vec::new();
         for output in self.take() {
             match pick(&output) {
                 Some(wanted) => picked.push(wanted),
@@ -791,7 +795,8 @@ fn id(number: i64) -> LeaseId {
 /// A busy host polls the response only after the request's deadline.
 #[test]
 fn ready_response_survives_timeout() {
-    let (config, state) = (Config::default(), StateAt::default());
+    let config = Config::default();
+    let state = StateAt::default();
     let mut specification = Specification::new(&config, &state);
     let mut member = Member::new(&config, &state).unwrap();
     let role = Role::Leader { term: Term(1), barrier: LogIndex(0) };

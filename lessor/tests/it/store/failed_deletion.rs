@@ -17,7 +17,9 @@ use super::redb_backend::{
 
 #[test]
 fn failed_deletion_is_isolated() {
-    let (store, host, mut model) = (Store::new(), Host::default(), Model::default());
+    let store = Store::new();
+    let host = Host::default();
+    let mut model = Model::default();
     let mut backend = host.open(&store);
     backend.commit(model.step([put(1, 10, None), put_item("a", 1)])).unwrap();
     backend.commit(model.step([put(2, 10, None), put_item("b", 2)])).unwrap();
@@ -49,7 +51,9 @@ fn failed_deletion_is_isolated() {
 
 #[test]
 fn deleter_panic_counts_as_failure() {
-    let (store, host, mut model) = (Store::new(), Host::default(), Model::default());
+    let store = Store::new();
+    let host = Host::default();
+    let mut model = Model::default();
     let mut backend = host.open(&store);
     backend.commit(model.step([put(1, 10, None), put_item("panic", 1)])).unwrap();
     host.put(&backend, ["panic"]);
@@ -66,7 +70,9 @@ fn deleter_panic_counts_as_failure() {
 /// The deleter's changes before its failure are rolled back.
 #[test]
 fn partial_deletion_is_rolled_back() {
-    let (store, host, mut model) = (Store::new(), Host::default(), Model::default());
+    let store = Store::new();
+    let host = Host::default();
+    let mut model = Model::default();
     let mut backend = host.open(&store);
     let items = [put_item("a", 1), put_item("b", 1), put_item("c", 1)];
     backend.commit(model.step([put(1, 10, None)].into_iter().chain(items))).unwrap();
@@ -86,7 +92,9 @@ fn partial_deletion_is_rolled_back() {
 #[test]
 fn retry_skips_reattached_item() {
     for detached in [false, true] {
-        let (store, host, mut model) = (Store::new(), Host::default(), Model::default());
+        let store = Store::new();
+        let host = Host::default();
+        let mut model = Model::default();
         let mut backend = host.open(&store);
         let items = [put_item("a", 1), put_item("b", 1)];
         backend.commit(model.step([put(1, 10, None)].into_iter().chain(items))).unwrap();
@@ -110,7 +118,9 @@ fn retry_skips_reattached_item() {
 
 #[test]
 fn regranted_lease_inherits_nothing() {
-    let (store, host, mut model) = (Store::new(), Host::default(), Model::default());
+    let store = Store::new();
+    let host = Host::default();
+    let mut model = Model::default();
     let mut backend = host.open(&store);
     backend.commit(model.step([put(1, 10, None), put_item("a", 1)])).unwrap();
     host.put(&backend, ["a", "b"]);
@@ -133,7 +143,9 @@ fn regranted_lease_inherits_nothing() {
 
 #[test]
 fn broken_deleter_backs_off() {
-    let (store, host, mut model) = (Store::new(), Host::default(), Model::default());
+    let store = Store::new();
+    let host = Host::default();
+    let mut model = Model::default();
     let mut backend = host.open(&store);
     let numbers = 1..=40;
     let keys: Vec<String> = numbers.clone().map(|number| format!("key {number:02}")).collect();
@@ -163,7 +175,9 @@ fn broken_deleter_backs_off() {
 
 #[test]
 fn snapshot_clears_pending_deletions() {
-    let (store, host, mut model) = (Store::new(), Host::default(), Model::default());
+    let store = Store::new();
+    let host = Host::default();
+    let mut model = Model::default();
     let mut backend = host.open(&store);
     backend.commit(model.step([put(1, 10, None), put_item("a", 1)])).unwrap();
     host.refuse("a");
@@ -179,7 +193,8 @@ fn snapshot_clears_pending_deletions() {
 /// The engine keeps serving, and retries after 1, 3, 7 … s and after a restart.
 #[tokio::test(start_paused = true)]
 async fn engine_survives_failed_deletion() {
-    let (store, host) = (Store::new(), Host::default());
+    let store = Store::new();
+    let host = Host::default();
     let engine = host.engine(&store).await;
     for (number, key) in [(1, "a"), (2, "b")] {
         engine.grant(Some(id(number)), MINUTE).await.unwrap();
@@ -297,7 +312,8 @@ impl Host {
 }
 
 async fn engine(store: RedbBackend) -> Handle {
-    let (runtime, log) = (TokioRuntime::new(), LocalLog::new());
+    let runtime = TokioRuntime::new();
+    let log = LocalLog::new();
     let (handle, driver) = Driver::open(&Config::default(), runtime, store, log).await.unwrap();
     drop(tokio::spawn(driver.run()));
     handle

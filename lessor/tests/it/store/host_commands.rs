@@ -25,7 +25,8 @@ impl HostTables for Texts {
         _: LogIndex,
         command: &HostCommand,
     ) -> Result<Vec<u8>, redb::Error> {
-        let (mut texts, mut reply) = (write.open_table(TEXTS)?, Vec::new());
+        let mut texts = write.open_table(TEXTS)?;
+        let mut reply = Vec::new();
         for item in &command.items {
             let text = texts.get(item.key())?.map_or(Vec::new(), |text| text.value().to_vec());
             texts.insert(item.key(), &*[&*text, &*command.payload].concat())?;
@@ -106,7 +107,8 @@ async fn atomic_put_with_lease() {
 
 #[tokio::test]
 async fn snapshot_includes_host_state() {
-    let (ahead, behind) = (Store::new(), Store::new());
+    let ahead = Store::new();
+    let behind = Store::new();
     let leases = run(ahead.open().host_tables(Texts).range_deleter(delete)).await;
     let id = leases.grant(None, Duration::from_secs(86_400)).await.unwrap().id;
     leases.host(command(Some(id), "web", "a")).await.unwrap();

@@ -64,7 +64,9 @@ fn checkpoints_survive_restart() {
         Change::Write(write)
     });
     let changes = changes.collect();
-    let (after, applied, digest) = (LogIndex(0), LogIndex(4), lessor.digest());
+    let after = LogIndex(0);
+    let applied = LogIndex(4);
+    let digest = lessor.digest();
     let transaction = Transaction { after, applied, digest, reset: false, changes };
     store.open().commit(transaction).unwrap();
 
@@ -178,7 +180,9 @@ fn old_store_gets_salt_on_commit() {
     let mut backend = store.open();
     let stored = backend.load().unwrap();
     assert_ne!(stored.id_salt, unkept.id_salt, "it is not written before a commit is");
-    let (after, applied, digest) = (stored.applied, stored.applied.next(), stored.digest);
+    let after = stored.applied;
+    let applied = stored.applied.next();
+    let digest = stored.digest;
     let changes = Vec::new();
     backend.commit(Transaction { after, applied, digest, reset: false, changes }).unwrap();
     drop(backend);
@@ -233,7 +237,8 @@ fn open_newer_format() {
 fn newer_redb_format_is_not_corruption() {
     let store = Store::filled().0;
     let mut bytes = fs::read(&store.path).unwrap();
-    (bytes[64], bytes[192]) = (4, 4);
+    bytes[64] = 4;
+    bytes[192] = 4;
     fs::write(&store.path, bytes).unwrap();
     store.refused(|error| matches!(error, BackendError::Newer { found: 4, supported: 3, .. }));
 }
@@ -850,7 +855,8 @@ pub(crate) fn id(id: i64) -> LeaseId {
 }
 
 pub(crate) fn put(lease: i64, ttl_ms: u64, remaining_ms: Option<u64>) -> Change {
-    let (ttl, remaining) = (Ttl::from_millis(ttl_ms), remaining_ms.map(Ttl::from_millis));
+    let ttl = Ttl::from_millis(ttl_ms);
+    let remaining = remaining_ms.map(Ttl::from_millis);
     Change::Write(Write::PutLease(LeaseRecord { id: id(lease), ttl, remaining }))
 }
 

@@ -267,7 +267,8 @@ impl Group {
     /// A member that reconnects gets a snapshot from the member furthest ahead of it, if any.
     fn toggle_cut(&mut self, number: usize) -> Result<(), Deviation> {
         self.links[number].is_cut ^= true;
-        let (is_cut, applied) = (self.links[number].is_cut, self.member(number).applied());
+        let is_cut = self.links[number].is_cut;
+        let applied = self.member(number).applied();
         let states = self.harness.nodes.iter().filter_map(|node| node.member().state());
         let ahead = states.filter(|state| !is_cut && state.applied > applied);
         let Some(state) = ahead.max_by_key(|state| state.applied) else { return Ok(()) };
@@ -292,7 +293,8 @@ impl Group {
     }
 
     fn next_delivery(&mut self, number: usize) -> Option<Action> {
-        let (node, link) = (&self.harness.nodes[number], &mut self.links[number]);
+        let node = &self.harness.nodes[number];
+        let link = &mut self.links[number];
         if let Some(role) = link.undelivered_role.take_if(|_| !link.is_cut) {
             Some(Action::Input(MemberInput::Role(role)))
         } else if !link.is_cut && node.member().applied() < self.harness.log.last_index() {
@@ -311,7 +313,8 @@ impl Group {
     fn perform(&mut self, number: usize, action: Action) -> Result<(), Deviation> {
         let accepted = self.harness.log.in_flight.len();
         let outputs = self.harness.step(self.now, number, action)?;
-        let (log, link) = (&mut self.harness.log, &mut self.links[number]);
+        let log = &mut self.harness.log;
+        let link = &mut self.links[number];
         // Only a connected leader of the current term reaches a quorum.
         if log.leader != Some(number) || link.is_cut {
             log.in_flight.truncate(accepted);

@@ -41,7 +41,8 @@ pub(super) async fn run_member(directory: &Path) -> Done {
     });
     ensure(is_refused, "a member's store opens outside of its group")?;
 
-    let (min_index, plain) = (LogIndex(1_000), |store| store);
+    let min_index = LogIndex(1_000);
+    let plain = |store| store;
     let index = lessor_raft::restore(&backup, &restored, min_index, plain)?;
     ensure(index == min_index, "a restore does not advance the index")?;
     let again = lessor_raft::restore(&backup, &restored, min_index, plain);

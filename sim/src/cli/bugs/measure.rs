@@ -93,7 +93,8 @@ impl<'a> Runner<'a> {
         let seed = commonest.and_then(|(fingerprint, _)| shortest.get(fingerprint));
         let campaign = programs.get(&Simulation::Campaign);
         if let Some((seed, program)) = seed.zip(campaign).filter(|_| !budget.is_zero()) {
-            let (file, time) = (kept.join("shrunk.toml"), format!("{}s", budget.as_secs_f64()));
+            let file = kept.join("shrunk.toml");
+            let time = format!("{}s", budget.as_secs_f64());
             let mut shrink = self.command(program);
             shrink
                 .args(["shrink", &seed.to_string(), "--time", &time, "-o"])
@@ -164,9 +165,10 @@ impl<'a> Runner<'a> {
             let names = text.lines().filter_map(|line| {
                 line.strip_prefix("test ").and_then(|rest| rest.strip_suffix(" ... FAILED"))
             });
-            let (mut silent, mut count) = (true, |kind: &str| {
+            let mut silent = true;
+            let mut count = |kind: &str| {
                 *failed.entry(kind.to_owned()).or_default() += 1;
-            });
+            };
             for name in names {
                 silent = false;
                 count(kind_of(name));

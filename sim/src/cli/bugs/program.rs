@@ -52,7 +52,8 @@ pub(super) fn within_until(
     command.stdin(Stdio::null()).stdout(output).stderr(errors);
     // The terminal's Ctrl-C does not reach another process group.
     static INTERRUPT: LazyLock<Interrupt> = LazyLock::new(|| Interrupt::listen("stopping"));
-    let (start, interrupt) = (Instant::now(), &*INTERRUPT);
+    let start = Instant::now();
+    let interrupt = &*INTERRUPT;
     let mut child =
         CommandWrap::from(command).wrap(ProcessGroup::leader()).spawn().map_err(failed)?;
     loop {

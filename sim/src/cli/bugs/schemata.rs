@@ -75,7 +75,8 @@ impl Schemata {
 
 impl Source {
     fn render(&self) -> (String, Vec<(Range<usize>, usize)>) {
-        let (mut text, mut ranges) = (String::new(), Vec::new());
+        let mut text = String::new();
+        let mut ranges = Vec::new();
         for (part, original) in self.parts.iter().enumerate() {
             let mut variants = self.variants.range((part, 0)..(part + 1, 0)).peekable();
             if variants.peek().is_none() {
@@ -139,7 +140,8 @@ mod tests {
 
     #[test]
     fn switch_selects_bug() {
-        let (mut schemata, path) = (Schemata::default(), Path::new("main.rs"));
+        let mut schemata = Schemata::default();
+        let path = Path::new("main.rs");
         let mut add = |bug, from, to| {
             schemata.add(
                 bug,

@@ -60,7 +60,8 @@ impl Search<'_> {
         let programs = Vec::from_iter(
             self.bank.simulations.iter().filter(reaches).map(|it| (it, &programs[it])),
         );
-        let (mut found, mut spent) = (Found::default(), vec![Spent::default(); programs.len()]);
+        let mut found = Found::default();
+        let mut spent = vec![Spent::default(); programs.len()];
         let hits = self.args.hits.filter(|_| self.bug.is_some());
         let is_settled = |figures: &Figures| {
             let is_enough = hits.is_some_and(|hits| figures.hits >= hits)
@@ -73,8 +74,9 @@ impl Search<'_> {
         {
             let (simulation, program) = programs[turn];
             let first = self.args.start.saturating_add(spent[turn].seeds);
-            let (seeds, began, cpu) =
-                (first..first.saturating_add(count), Instant::now(), cpu_of_children());
+            let seeds = first..first.saturating_add(count);
+            let began = Instant::now();
+            let cpu = cpu_of_children();
             let test = simulation.test();
             let done = match &test {
                 None => self.fuzz(program, seeds, &mut found)?,
@@ -110,7 +112,8 @@ impl Search<'_> {
 
     /// Returns how many seeds it has run.
     fn fuzz(&self, program: &Path, seeds: Range<u64>, found: &mut Found) -> Result<u64, String> {
-        let (json, count) = (self.kept.join("campaign.json"), seeds.end - seeds.start);
+        let json = self.kept.join("campaign.json");
+        let count = seeds.end - seeds.start;
         let _ = std::fs::remove_file(&json);
         let mut fuzz = self.runner.command(program);
         fuzz.args(["fuzz", "--keep-going", "--start", &seeds.start.to_string()]);
@@ -179,8 +182,8 @@ impl Search<'_> {
             .env("CARGO_MANIFEST_DIR", package.path());
         command.env("LESSOR_SIM_SEEDS", format!("{}..{}", seeds.start, seeds.end));
         command.env("LESSOR_SIM_THREADS", "1").env("LESSOR_SIM_SHRINK", "0");
-        let (log, count) =
-            (LogFile(self.kept.join(format!("{}.txt", test.name))), seeds.end - seeds.start);
+        let log = LogFile(self.kept.join(format!("{}.txt", test.name)));
+        let count = seeds.end - seeds.start;
         let timeout = SEED_TIMEOUT * u32::try_from(count).unwrap_or(u32::MAX) + HANG_TIMEOUT;
         // The report of a failure would take three more runs.
         let has_failed = || log.read().is_ok_and(|output| failing_seed(&output).is_some());

@@ -89,7 +89,8 @@ impl Workspace {
 
     /// Runs cargo in the copy, and returns the executables that it built.
     pub(super) fn build(&self, args: &[&str]) -> Result<Vec<PathBuf>, String> {
-        let (mut cargo, log) = (Command::new("cargo"), self.build_log());
+        let mut cargo = Command::new("cargo");
+        let log = self.build_log();
         cargo.args(args).args(["--message-format", "json"]);
         cargo.env("CARGO_TARGET_DIR", self.directory.join("build"));
         cargo.current_dir(self.tree.join(&self.inside));
@@ -147,7 +148,8 @@ impl Workspace {
         let names = String::from_utf8_lossy(&listed.stdout);
         let mut known = BTreeSet::new();
         for name in names.split('\0').filter(|name| !name.is_empty()) {
-            let (from, to) = (self.root.join(name), self.tree.join(name));
+            let from = self.root.join(name);
+            let to = self.tree.join(name);
             let Ok(bytes) = std::fs::read(&from) else { continue };
             let bytes = schemata.text(Path::new(name)).map_or(bytes, String::into_bytes);
             known.insert(to.clone());

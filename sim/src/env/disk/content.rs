@@ -37,7 +37,8 @@ pub(super) struct Content {
 impl Content {
     /// A file whose bytes are all durable.
     pub(super) fn of(bytes: &[u8]) -> Self {
-        let (cache, durable) = (bytes.to_vec(), bytes.to_vec());
+        let cache = bytes.to_vec();
+        let durable = bytes.to_vec();
         Self { cache, durable, pages: Pages::allocated(bytes.len()), ..Self::default() }
     }
 

@@ -21,7 +21,8 @@ impl FaultyDisk {
     /// Takes an image just before each of the next `count` fsyncs, when most writes are unsynced.
     pub(crate) fn image_fsyncs(&self, count: u8, seed: u64) {
         let images = &mut self.state().images;
-        (images.left, images.seed) = (count, seed);
+        images.left = count;
+        images.seed = seed;
     }
 
     pub(crate) fn has_images(&self) -> bool {

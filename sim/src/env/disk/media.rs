@@ -112,7 +112,8 @@ impl Pages {
         while flipped < pages && !used.is_empty() {
             let page = used.swap_remove(below(&mut random, used.len()));
             let len = PAGE.min(durable.len() - page * PAGE);
-            let (byte, bit) = (page * PAGE + below(&mut random, len), random.next_u32() % 8);
+            let byte = page * PAGE + below(&mut random, len);
+            let bit = random.next_u32() % 8;
             durable[byte] ^= 1 << bit;
             flipped += 1;
         }

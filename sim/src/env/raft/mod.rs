@@ -218,7 +218,8 @@ impl Raft {
     /// Cancels [`lose`](Self::lose) and [`repeat`](Self::repeat).
     pub fn lose_nothing(&mut self, member: MemberId) {
         let peer = self.peer_mut(member);
-        (peer.loss, peer.repeats) = (None, 0);
+        peer.loss = None;
+        peer.repeats = 0;
     }
 
     /// Handles a member's proposal.

@@ -110,7 +110,8 @@ impl Peer {
     pub(super) fn compact(&mut self, to: LogIndex, term: Term) {
         let count = usize::try_from(to.0.saturating_sub(self.base.0)).unwrap_or(usize::MAX);
         self.log.drain(..count.min(self.log.len()));
-        (self.base, self.base_term) = (to, term);
+        self.base = to;
+        self.base_term = term;
     }
 
     /// Whether the peer is up and not paused.

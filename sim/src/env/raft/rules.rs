@@ -21,7 +21,8 @@ impl Raft {
                 self.notify_role(to);
             }
             let peer = self.peer_mut(to);
-            (peer.term, peer.voted) = (term, None);
+            peer.term = term;
+            peer.voted = None;
             peer.role = PeerRole::default();
         }
         let is_stale = term < self.peer(to).term;
@@ -130,7 +131,8 @@ impl Raft {
         if 2 * votes.len() <= self.peers.len() {
             return;
         }
-        let (term, barrier) = (self.peer(member).term, self.peer(member).last());
+        let term = self.peer(member).term;
+        let barrier = self.peer(member).last();
         let other = self.leaders.insert(term, member);
         assert!(other.is_none_or(|other| other == member), "two leaders in term {term}");
         let last = self.last().0;
@@ -173,7 +175,8 @@ impl Raft {
             let why = "no majority has answered";
             return self.notes.push(Note::NotElected { candidate: member, why });
         }
-        let (term, last) = (self.peer(member).last_term(), self.peer(member).last());
+        let term = self.peer(member).last_term();
+        let last = self.peer(member).last();
         for other in self.members().filter(|other| *other != member) {
             self.send(member, other, Message::Vote(term, last));
         }
@@ -188,7 +191,8 @@ impl Raft {
         proposal: Option<Proposal>,
     ) {
         let peer = self.peer_mut(member);
-        let (index, term) = (peer.last().next(), peer.term);
+        let index = peer.last().next();
+        let term = peer.term;
         peer.log.push_back(Entry { index, term, proposal });
         if let Some(leader) = peer.leader() {
             leader.proposed.push_back((index, ready));
@@ -206,7 +210,9 @@ impl Raft {
     /// Sends a follower its pending entries, the commit index and the `ReadIndex` round.
     fn replicate_to(&mut self, now: Duration, member: MemberId, other: MemberId) {
         let peer = &mut self.peers[position(member)];
-        let (base, last, committed) = (peer.base, peer.last(), peer.committed);
+        let base = peer.base;
+        let last = peer.last();
+        let committed = peer.committed;
         let PeerRole::Leader(leader) = &mut peer.role else { return };
         let round = leader.round;
         let Some(follower) = leader.followers.get_mut(&other) else { return };
@@ -235,7 +241,8 @@ impl Raft {
     fn retransmit(&mut self, now: Duration, member: MemberId) {
         for other in self.members().filter(|other| *other != member) {
             let peer = &mut self.peers[position(member)];
-            let (last, committed) = (peer.last(), peer.committed);
+            let last = peer.last();
+            let committed = peer.committed;
             let PeerRole::Leader(leader) = &mut peer.role else { return };
             let round = leader.round;
             let Some(follower) = leader.followers.get_mut(&other) else { continue };
@@ -269,14 +276,16 @@ impl Raft {
             return self.reject_stale(to, from);
         }
         self.follow(to, from);
-        let (previous, count) = (append.previous, append.entries.len() as u64);
+        let previous = append.previous;
+        let count = append.entries.len() as u64;
         let peer = self.peer(to);
         let known =
             previous <= peer.committed || peer.term_at(previous) == Some(append.previous_term);
         if !known {
             // Skip the whole conflicting term: backing up one entry per round trip is too slow for
             // a long log.
-            let (mut hint, wrong) = (previous.min(peer.last().next()), peer.term_at(previous));
+            let mut hint = previous.min(peer.last().next());
+            let wrong = peer.term_at(previous);
             loop {
                 hint = LogIndex(hint.0.saturating_sub(1));
                 if hint <= peer.committed || wrong.is_none() || peer.term_at(hint) != wrong {
@@ -287,7 +296,8 @@ impl Raft {
             return self.send_append_response(to, from, hint, false, append.round);
         }
         let peer = self.peer_mut(to);
-        let (mut dropped, mut revokes) = (0, 0);
+        let mut dropped = 0;
+        let mut revokes = 0;
         for entry in append.entries {
             if entry.index <= peer.committed || peer.term_at(entry.index) == Some(entry.term) {
                 continue;
@@ -332,7 +342,8 @@ impl Raft {
         let Some(follower) = leader.followers.get_mut(&from) else { return };
         follower.round = follower.round.max(round);
         follower.committed = follower.committed.max(committed);
-        (follower.backoff, follower.retry_at) = (INITIAL_BACKOFF, now + INITIAL_BACKOFF);
+        follower.backoff = INITIAL_BACKOFF;
+        follower.retry_at = now + INITIAL_BACKOFF;
         if agrees {
             follower.matched = follower.matched.max(matched).min(last);
             follower.next = follower.next.max(follower.matched.next());
@@ -462,7 +473,8 @@ impl Raft {
             }
             peer.delivered = peer.delivered.max(to);
         }
-        let (delivered, base) = (peer.delivered, peer.base);
+        let delivered = peer.delivered;
+        let base = peer.base;
         if every.is_some_and(|every| delivered.0 >= base.0 + every)
             && let Some(term) = peer.term_at(delivered)
         {
@@ -490,7 +502,8 @@ impl Raft {
             peer.compact(index, term);
         } else {
             peer.log.clear();
-            (peer.base, peer.base_term) = (index, term);
+            peer.base = index;
+            peer.base_term = term;
         }
         peer.committed = index;
         peer.ready.clear();

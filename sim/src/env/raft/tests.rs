@@ -446,7 +446,9 @@ fn adversary(seed: u64, bug: Option<InjectedBug>) -> Cluster {
 
 #[test]
 fn safe_under_random_faults() {
-    let (mut committed, mut overwritten, mut installed) = (0, 0, 0);
+    let mut committed = 0;
+    let mut overwritten = 0;
+    let mut installed = 0;
     for seed in 0..300 {
         let cluster = adversary(seed, None);
         committed += cluster.log.last().0;

@@ -55,7 +55,9 @@ impl Deployed {
     pub(crate) fn targeted(&self, seed: u64, survey: &Survey) -> Script {
         let mut draw = Draw::stream(seed, "application/faults");
         let mut steps = Vec::from_iter(draw.chance(90).then(await_leader));
-        let (clients, limits, has_servers) = (&self.clients, self.limits(), self.has_servers);
+        let clients = &self.clients;
+        let limits = self.limits();
+        let has_servers = self.has_servers;
         let has_connections = self.needs_raft();
         Targeted { draw, survey, clients, limits, has_servers, has_connections, steps: &mut steps }
             .add_faults(seed);
@@ -74,7 +76,8 @@ impl Deployed {
     /// A seed that tests the members. It may have any fault, and lowers these knobs.
     pub(crate) fn swarm(&self, seed: u64, knobs: &[lessor::knobs::Knob]) -> Script {
         let draw = &mut Draw::stream(seed, "application/faults");
-        let (clients, limits) = (&self.clients, self.limits());
+        let clients = &self.clients;
+        let limits = self.limits();
         let Limits { members, until, .. } = limits;
         let mut steps = Vec::from_iter(draw.chance(90).then(await_leader));
         steps.extend(client_faults(draw, clients, until));
@@ -136,7 +139,8 @@ impl Deployed {
 
     /// Most seeds use the modelled log, which is several times cheaper.
     fn scenario(&self, seed: u64, mut steps: Vec<ScriptStep>) -> Script {
-        let (draw, members) = (&mut Draw::stream(seed, "application"), self.empty.members);
+        let draw = &mut Draw::stream(seed, "application");
+        let members = self.empty.members;
         steps.sort_by_key(|step| step.at);
         let mut scenario = Script {
             name: format!("seed-{seed}"),
@@ -175,9 +179,10 @@ fn await_leader() -> ScriptStep {
 fn start_up_fault(draw: &mut Draw, clients: &[String], until: Duration) -> ScriptStep {
     use ClientAction::{CutOff, Kill, Pause};
     let action = draw.weighted(&[(3, Pause), (1, CutOff), (1, Kill)]);
-    let (client, skip) = (Some(draw.pick(clients)), Some(draw.below(3)));
-    let (lasts, on) =
-        (Span(draw.span_ms(100, longest_fault_ms(until))), Some(ClientWindow::Request));
+    let client = Some(draw.pick(clients));
+    let skip = Some(draw.below(3));
+    let lasts = Span(draw.span_ms(100, longest_fault_ms(until)));
+    let on = Some(ClientWindow::Request);
     client_step(
         Duration::ZERO,
         &ClientFault { on, skip, ..ClientFault::new(action, lasts, client) },

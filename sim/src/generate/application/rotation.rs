@@ -9,7 +9,9 @@ pub(super) fn rotate<'a, T>(items: &'a [T], name: &str, seed: u64, shares: &[u8]
     }
     let sum = |shares: &[u8]| shares.iter().copied().map(u128::from).sum::<u128>();
     let index = |value: u128| usize::try_from(value).expect("it is below a length");
-    let (seed, period, count) = (u128::from(seed), shares.len() as u128, items.len() as u128);
+    let seed = u128::from(seed);
+    let period = shares.len() as u128;
+    let count = items.len() as u128;
     let turn = index(seed % period);
     let first = seed / period * sum(shares) + sum(&shares[..turn]);
     let item = |number: u128| {

@@ -37,7 +37,8 @@ impl ServerFault {
     ];
 
     pub(super) fn inject(self, draw: &mut Draw, limits: &Limits, steps: &mut Vec<ScriptStep>) {
-        let (at, member) = (draw.moment(limits.until), draw.member(limits.members));
+        let at = draw.moment(limits.until);
+        let member = draw.member(limits.members);
         match self {
             Self::RollingRestart => rolling_restart(draw, limits, steps),
             Self::LoseAnswers => FaultKind::LoseAnswers.inject(draw, limits, steps),
@@ -73,7 +74,8 @@ pub(super) fn add_server_faults(
     }
     for _ in 0..draw.pick(&[0, 1, 1, 2]) {
         let until = limits.until;
-        let (at, lasts) = (draw.moment(until), Span(draw.span_ms(100, longest_fault_ms(until))));
+        let at = draw.moment(until);
+        let lasts = Span(draw.span_ms(100, longest_fault_ms(until)));
         let action = draw.weighted(&[(2, ClientAction::Disconnect), (1, ClientAction::HalfOpen)]);
         let fault = ClientFault::new(action, lasts, Some(draw.pick(clients)));
         break_streams(draw, at, &fault, until, steps);
@@ -101,7 +103,8 @@ pub(super) fn add_behaviours(scenario: &mut Script, behaviours: &[Behaviour], un
 
 /// An fsync of the leader outlasts etcd's request timeout.
 fn stall_leader(draw: &mut Draw, member: MemberId, until: Duration, steps: &mut Vec<ScriptStep>) {
-    let (stall, span) = (draw.span(9, 14), Duration::from_secs(3));
+    let stall = draw.span(9, 14);
+    let span = Duration::from_secs(3);
     let Some(latest) = until.checked_sub(stall + 3 * span) else { return };
     let at = span + draw.moment(latest);
     steps.push(step(at, Instruction::request(Some(member), Request::Promote)));
@@ -134,7 +137,8 @@ pub(super) fn add_member_changes(scenario: &mut Script) {
 
 /// It includes the leader, and so a failover.
 fn rolling_restart(draw: &mut Draw, limits: &Limits, steps: &mut Vec<ScriptStep>) {
-    let (mut at, is_graceful) = (draw.moment(limits.until / 2), draw.chance(70));
+    let mut at = draw.moment(limits.until / 2);
+    let is_graceful = draw.chance(70);
     for member in (1..=u64::from(limits.members)).map(MemberId) {
         let restart = at + draw.span_ms(1_000, 3_000);
         if restart < limits.until {

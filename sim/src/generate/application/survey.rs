@@ -46,7 +46,8 @@ impl Survey {
     /// The faults of its run.
     pub(super) fn steps(&self, clients: &[String]) -> Vec<ScriptStep> {
         let disconnect = |client: &String| {
-            let (lasts, client) = (Span(self.calm_until), Some(client.clone()));
+            let lasts = Span(self.calm_until);
+            let client = Some(client.clone());
             client_step(self.calm_until, &ClientFault::new(ClientAction::Disconnect, lasts, client))
         };
         clients.iter().map(disconnect).collect()
@@ -66,7 +67,8 @@ impl Survey {
         let call =
             call.filter(|_| self.sites.len() < MAX_SITES || find(&self.sites, call).is_some());
         let position = find(&self.sites, call).unwrap_or_else(|| {
-            let (call, clients) = (call.map(str::to_owned), BTreeSet::new());
+            let call = call.map(str::to_owned);
+            let clients = BTreeSet::new();
             self.sites.push(Site { window, call, clients, count: 0, recurs: false });
             self.sites.len() - 1
         });

@@ -106,7 +106,8 @@ impl Targeted<'_> {
         let mut client = self.draw.chance(40).then(|| self.draw.pick(&clients));
         let (at, skip) = if site.count == 0 {
             // Only a recovery reaches it.
-            let (lasts, victim) = (self.span(), self.draw.pick(&clients));
+            let lasts = self.span();
+            let victim = self.draw.pick(&clients);
             let at = self.draw.moment(self.limits.until / 2);
             client = Some(victim);
             self.push(at, &ClientFault::new(ClientAction::Disconnect, lasts, client.clone()));
@@ -121,7 +122,9 @@ impl Targeted<'_> {
         };
         let acquires = site.recurs && self.survey.reaches(ClientWindow::Acquire);
         let holder = (acquires && client.is_none() && self.draw.chance(50)).then_some(true);
-        let (on, call, skip) = (Some(site.window), site.call.clone(), (skip > 0).then_some(skip));
+        let on = Some(site.window);
+        let call = site.call.clone();
+        let skip = (skip > 0).then_some(skip);
         let lasts = self.span();
         self.push(
             at,
@@ -168,7 +171,8 @@ impl Targeted<'_> {
                 self.push(at, &ClientFault::new(action, Span(lasts), client));
             }
             Episode::Together(common) => {
-                let (draw, until) = (&mut self.draw, self.limits.until);
+                let draw = &mut self.draw;
+                let until = self.limits.until;
                 self.steps.extend(crate::generate::clients::correlated(
                     draw,
                     self.clients,
@@ -183,7 +187,8 @@ impl Targeted<'_> {
             }
             // A step misleads a client most while it cannot renew.
             Episode::ClockStep(action) => {
-                let (on, holder) = (Some(ClientWindow::Clock), client.is_none().then_some(true));
+                let on = Some(ClientWindow::Clock);
+                let holder = client.is_none().then_some(true);
                 let cut_off = ClientFault::new(ClientAction::CutOff, lasts, client.clone());
                 if self.draw.chance(70) {
                     let before = at.saturating_sub(self.draw.span_ms(1, 2_000));

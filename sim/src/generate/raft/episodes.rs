@@ -75,8 +75,11 @@ impl<'a> Plan<'a> {
         datagrams: bool,
     ) -> Self {
         // An idle cluster hides what only an entry would reveal.
-        let (start, is_idle, steps) = (draw.span_ms(500, 2_500), draw.chance(15), Vec::new());
-        let (defers_commits, lowest) = (true, Vec::new());
+        let start = draw.span_ms(500, 2_500);
+        let is_idle = draw.chance(15);
+        let steps = Vec::new();
+        let defers_commits = true;
+        let lowest = Vec::new();
         let mut plan =
             Self { draw, members, max_log_bytes, start, steps, is_idle, defers_commits, lowest };
         match plan.draw.below(20) {
@@ -131,8 +134,8 @@ impl<'a> Plan<'a> {
         self.fall_behind(follower);
         for _ in 0..1 + self.draw.below(3) {
             let at_ms = 4_000 + u64::from(self.draw.below(3_000));
-            let (member, span) =
-                (self.draw.pick(&[leader, follower]), self.draw.span_ms(100, 2_000));
+            let member = self.draw.pick(&[leader, follower]);
+            let span = self.draw.span_ms(100, 2_000);
             let (from, to) = self.draw.pick(&[(leader, follower), (follower, leader)]);
             match self.draw.below(6) {
                 0 => self.add(at_ms, Activity::Fault(Disruption::Reset {}).at(member, None)),
@@ -161,7 +164,8 @@ impl<'a> Plan<'a> {
     /// Something fails for longer than a failover may take.
     fn incident(&mut self) {
         let (leader, follower) = self.settle();
-        let (member, by) = (self.draw.pick(&[leader, follower]), Span(EPISODE));
+        let member = self.draw.pick(&[leader, follower]);
+        let by = Span(EPISODE);
         let span = Some(by);
         match self.draw.weighted(&INCIDENTS) {
             Incident::ReplacedTail => self.replace_tail(leader),
@@ -287,12 +291,14 @@ impl<'a> Plan<'a> {
 
     /// An operator changes the cluster permanently. Member 1 stays, at its address.
     fn procedure(&mut self) {
-        let (second, last) = (MemberId(2), MemberId(self.members.into()));
+        let second = MemberId(2);
+        let last = MemberId(self.members.into());
         let leave = |member| Fault::Leave { member, loses_disk: false, gets_copy: false };
         match self.draw.weighted(&[(2, 0), (3, 1), (3, 2), (2, 3), (2, 4), (4, 5), (5, 6)]) {
             6 => {
                 // A follower fails at each step of a replacement. Its slow disk keeps the save behind the apply.
-                let (by, span) = (Span(self.draw.span_ms(100, 200)), Some(Span(EPISODE)));
+                let by = Span(self.draw.span_ms(100, 200));
+                let span = Some(Span(EPISODE));
                 self.add(0, Instruction::request(Some(MemberId(1)), Request::Promote));
                 self.load(0);
                 self.fault(1_000, Fault::SlowDisk { member: last, by, span });
@@ -341,7 +347,8 @@ impl<'a> Plan<'a> {
                 if self.draw.chance(50) {
                     // So that the change waits behind another save.
                     self.load(0);
-                    let (by, span) = (Span(self.draw.span_ms(100, 400)), Some(Span(EPISODE)));
+                    let by = Span(self.draw.span_ms(100, 400));
+                    let span = Some(Span(EPISODE));
                     for member in self.all() {
                         self.fault(0, Fault::SlowDisk { member, by, span });
                     }
@@ -385,7 +392,8 @@ impl<'a> Plan<'a> {
                 }
             }
             _ => {
-                let (member, from_backup) = (self.draw.member(self.members), self.draw.chance(50));
+                let member = self.draw.member(self.members);
+                let from_backup = self.draw.chance(50);
                 let how = Rebuild { from_backup, dry_run: false, edit_log: None };
                 self.admin(6_000, member, Procedure::Rebuild(how));
             }
@@ -396,7 +404,8 @@ impl<'a> Plan<'a> {
     /// The operator tests a backup, or `leave_group` on a copy, in the middle of the episode.
     fn rehearse_rebuild(&mut self) {
         if self.draw.chance(50) {
-            let (member, from_backup) = (self.draw.member(self.members), self.draw.chance(50));
+            let member = self.draw.member(self.members);
+            let from_backup = self.draw.chance(50);
             let edit_log = self.draw.chance(50).then(|| self.draw.pick(LogEdit::VARIANTS));
             let at_ms = self.draw.below(6_000).into();
             self.admin(
@@ -409,7 +418,8 @@ impl<'a> Plan<'a> {
 
     /// The member's next disk operation outlasts the episode.
     fn hang(&mut self, at_ms: u64, member: MemberId) {
-        let (by, span) = (Span(EPISODE * 3 / 2), Some(Span(Duration::from_secs(1))));
+        let by = Span(EPISODE * 3 / 2);
+        let span = Some(Span(Duration::from_secs(1)));
         self.fault(at_ms, Fault::SlowDisk { member, by, span });
     }
 
@@ -431,10 +441,11 @@ impl<'a> Plan<'a> {
     }
 
     fn load_for(&mut self, at_ms: u64, span: Duration) {
-        let (lease, keys) = (960_000 + i64::from(self.draw.below(1_000)), self.draw.pick(&[4, 40]));
+        let lease = 960_000 + i64::from(self.draw.below(1_000));
+        let keys = self.draw.pick(&[4, 40]);
         let key_bytes = self.max_log_bytes / self.draw.pick(&[20, 400]);
-        let (lease, every) =
-            (LeaseId::new(lease).expect("it is not 0"), Span(Duration::from_millis(100)));
+        let lease = LeaseId::new(lease).expect("it is not 0");
+        let every = Span(Duration::from_millis(100));
         let load = Workload::Load {
             lease,
             every,

@@ -80,7 +80,8 @@ fn swarm(draw: &mut Draw, scenario: &mut Script) {
             1 => Disruption::Throttle { bytes_per_second: rate(4_000 << draw.below(8)) },
             _ => Disruption::Reset {},
         };
-        let (member, span) = (draw.member(scenario.members), draw.span_ms(200, 8_000));
+        let member = draw.member(scenario.members);
+        let span = draw.span_ms(200, 8_000);
         let span = (fault != Disruption::Reset {}).then_some(Span(span));
         scenario.steps.push(step(draw.moment(until), Activity::Fault(fault).at(member, span)));
     }
@@ -120,7 +121,9 @@ fn operate(draw: &mut Draw, scenario: &mut Script) {
         "Drawn from seed {}. A healthy cluster meets an incident or an operator.",
         scenario.seed
     );
-    (scenario.members, scenario.store, scenario.steps) = (members, PartName::REDB, steps);
+    scenario.members = members;
+    scenario.store = PartName::REDB;
+    scenario.steps = steps;
     scenario.ending = Some(Ending { at: until, core: Vec::new() });
     scenario.duration = until + Duration::from_secs(1);
     scenario.forwards = draw.chance(80);
@@ -139,7 +142,8 @@ fn operate(draw: &mut Draw, scenario: &mut Script) {
     }
     scenario.herds = workload::herds(draw, until);
     for herd in &mut scenario.herds {
-        (herd.leases, herd.until) = (1 + herd.leases % 3, Some(until));
+        herd.leases = 1 + herd.leases % 3;
+        herd.until = Some(until);
     }
     scenario.steps.extend(workload::single_requests(draw, members, until).into_iter().take(40));
     if draw.chance(50) {
@@ -156,7 +160,9 @@ pub(super) fn limits(members: u8) -> Limits {
 pub(super) fn deploy(draw: &mut Draw, scenario: &mut Script, datagrams: bool) {
     let legacy = datagrams.then(|| draw.member(scenario.members)).filter(|_| draw.chance(50));
     let settings = &mut scenario.deployment;
-    (settings.linger, settings.datagrams, settings.legacy) = (true, datagrams, legacy);
+    settings.linger = true;
+    settings.datagrams = datagrams;
+    settings.legacy = legacy;
     settings.defers_commits = draw.chance(80);
 }
 

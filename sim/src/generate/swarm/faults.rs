@@ -108,7 +108,8 @@ impl FaultKind {
             }
             Self::Noise => {
                 let ppm = [0, 20_000, 100_000, 400_000];
-                let (loss_ppm, duplicate_ppm) = (draw.pick(&ppm), draw.pick(&ppm));
+                let loss_ppm = draw.pick(&ppm);
+                let duplicate_ppm = draw.pick(&ppm);
                 Fault::Noise { loss_ppm, duplicate_ppm, span }
             }
             Self::Depose => Fault::Depose {},
@@ -137,7 +138,8 @@ impl FaultKind {
                 }
             }
             Self::Jump => {
-                let (span, back) = (draw.span_ms(1, 60_000), draw.chance(50));
+                let span = draw.span_ms(1, 60_000);
+                let back = draw.chance(50);
                 // Up to a minute, or from 1970 to now.
                 let span = Span(span * if draw.chance(10) { 1_000_000 } else { 1 });
                 Fault::Jump { member, by: Signed { span, back } }
@@ -240,7 +242,8 @@ pub(in crate::generate) fn change_membership(
     until: Duration,
     steps: &mut Vec<ScriptStep>,
 ) {
-    let (mut one_is_lost, mut always_there) = (members < 3, members);
+    let mut one_is_lost = members < 3;
+    let mut always_there = members;
     let first = steps.len();
     for member in (2..=u64::from(members)).map(MemberId) {
         let mut at = Duration::ZERO;
@@ -278,7 +281,8 @@ pub(in crate::generate) fn change_membership(
     // Until it is removed, the others must be a majority without it.
     for step in steps[first..].iter_mut().filter(|_| always_there < 2) {
         if let Instruction::Fault(Fault::Leave { loses_disk, gets_copy, .. }) = &mut step.action {
-            (*loses_disk, *gets_copy) = (false, false);
+            *loses_disk = false;
+            *gets_copy = false;
         }
     }
 }
@@ -338,7 +342,8 @@ pub(in crate::generate) fn elections(
     }
     if draw.chance(50) {
         for _ in 0..draw.below(5) {
-            let (at, member) = (draw.moment(limits.until), draw.member(limits.members));
+            let at = draw.moment(limits.until);
+            let member = draw.member(limits.members);
             let fault = match draw.below(3) {
                 0 => Instruction::request(
                     Some(member),
@@ -370,7 +375,8 @@ pub(in crate::generate) fn during_transitions(
     for (at, member) in steps.iter().filter_map(passes).collect::<Vec<_>>() {
         let mut drawn = Vec::new();
         draw.pick(&TRANSITION_FAULTS).inject(draw, limits, &mut drawn);
-        let (at, first) = (at + draw.span_ms(1, 200), drawn.iter().map(|step| step.at).min());
+        let at = at + draw.span_ms(1, 200);
+        let first = drawn.iter().map(|step| step.at).min();
         for ScriptStep { at: then, mut action, line } in drawn {
             if let Instruction::Fault(fault) = &mut action {
                 fault.members_mut().into_iter().for_each(|of| *of = member);
@@ -429,9 +435,11 @@ pub(in crate::generate) fn overtake(draw: &mut Draw, limits: &Limits, scenario: 
     for config in iter::once(all).chain(own.values_mut()) {
         config.piece = NonZeroU32::MIN;
     }
-    let (at, member) = (draw.moment(limits.until), draw.member(limits.members));
+    let at = draw.moment(limits.until);
+    let member = draw.member(limits.members);
     let mut add = |after, action| scenario.steps.push(step(at + after, action));
-    let (owner, lasts) = (LeaseId::new(700_000), Some(Span(Duration::from_secs(20))));
+    let owner = LeaseId::new(700_000);
+    let lasts = Some(Span(Duration::from_secs(20)));
     add(Duration::ZERO, to_leader(Request::Grant { id: owner, ttl: Ttl::from_secs(60) }));
     let by = Span(draw.span_ms(50, 300));
     let attached = Duration::from_secs(1);
@@ -454,7 +462,8 @@ pub(in crate::generate) fn refuse_deletions(
     let members = u64::from(scenario.members);
     let mut first = until;
     for _ in 0..1 + draw.below(3) {
-        let (at, span) = (draw.moment(until), Some(Span(draw.span_ms(500, 20_000))));
+        let at = draw.moment(until);
+        let span = Some(Span(draw.span_ms(500, 20_000)));
         // Else it lasts until clients fall silent, so that only the retry timer can finish the deletion.
         let span = span.filter(|_| draw.chance(40));
         first = first.min(at);
@@ -482,8 +491,8 @@ pub(in crate::generate) fn refuse_deletions(
         drift_ppm: None,
     });
     // Another lease gets a key that is still to be deleted.
-    let (heir, items) =
-        (LeaseId::new(500_000).expect("it is not 0"), vec!["owners/400000/0".into()]);
+    let heir = LeaseId::new(500_000).expect("it is not 0");
+    let items = vec!["owners/400000/0".into()];
     let at = first + ttl + draw.span_ms(500, 8_000);
     let grant = Request::Grant { id: Some(heir), ttl: Ttl::from_secs(300) };
     let attach = Request::Attach { id: heir, items };

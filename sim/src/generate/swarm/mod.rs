@@ -128,8 +128,9 @@ fn shrink_herds(scenario: &mut Script) {
     for herd in &mut scenario.herds {
         if herd.leases > 800 {
             // Just past the default chunk and batch size.
-            (herd.leases, herd.ttl, herd.renew_every) =
-                (1_000 + herd.leases % 100, lessor::Ttl::from_secs(15), None);
+            herd.leases = 1_000 + herd.leases % 100;
+            herd.ttl = lessor::Ttl::from_secs(15);
+            herd.renew_every = None;
         } else {
             herd.leases = 1 + herd.leases % 6;
         }
@@ -137,7 +138,8 @@ fn shrink_herds(scenario: &mut Script) {
 }
 
 fn add_requests(scenario: &mut Script, fault_phase: Duration) {
-    let (seed, members) = (scenario.seed, scenario.members);
+    let seed = scenario.seed;
+    let members = scenario.members;
     let stream = |name| Draw::stream(seed, name);
     if scenario.store != PartName::REDB_KEYS {
         workload::host_commands(&mut stream("host-commands"), fault_phase, scenario);
@@ -152,14 +154,17 @@ fn add_requests(scenario: &mut Script, fault_phase: Duration) {
 }
 
 fn add_faults(scenario: &mut Script, fault_phase: Duration, may_rotate: bool) {
-    let (seed, members) = (scenario.seed, scenario.members);
+    let seed = scenario.seed;
+    let members = scenario.members;
     let stream = |name| Draw::stream(seed, name);
     let operations = if scenario.store == PartName::JOURNAL { 3 } else { 24 };
-    let (mut swarm, limits) = (stream("swarm"), Limits { members, until: fault_phase, operations });
+    let mut swarm = stream("swarm");
+    let limits = Limits { members, until: fault_phase, operations };
     let steps = &mut scenario.steps;
     let calm = swarm.chance(5);
     for kind in FaultKind::drawn() {
-        let (drawn, most) = (swarm.chance(kind.share()), swarm.weighted(&[(5, 1), (3, 3), (2, 8)]));
+        let drawn = swarm.chance(kind.share());
+        let most = swarm.weighted(&[(5, 1), (3, 3), (2, 8)]);
         let mut draw = stream(kind.name());
         for _ in 0..=draw.below(most) {
             if drawn && !calm && (members > 1 || !kind.is_link_fault()) {
@@ -255,7 +260,8 @@ fn ending(draw: &mut Draw, members: u8, at: Duration) -> Ending {
 }
 
 fn upkeep(draw: &mut Draw) -> Upkeep {
-    let (timeout, entries) = (draw.span_ms(500, 8_000), 5 + u64::from(draw.below(100)));
+    let timeout = draw.span_ms(500, 8_000);
+    let entries = 5 + u64::from(draw.below(100));
     Upkeep {
         election_timeout: draw.chance(80).then_some(timeout),
         compact_every: draw.chance(50).then_some(entries),
@@ -264,7 +270,8 @@ fn upkeep(draw: &mut Draw) -> Upkeep {
 
 fn network(draw: &mut Draw) -> NetworkSettings {
     let mut some = |most: &[u32]| if draw.chance(25) { draw.pick(most) } else { 0 };
-    let (loss_ppm, duplicate_ppm) = (some(&[1_000, 20_000]), some(&[1_000, 20_000]));
+    let loss_ppm = some(&[1_000, 20_000]);
+    let duplicate_ppm = some(&[1_000, 20_000]);
     let jitter = draw.pick(&[0, 2, 10, 100]);
     NetworkSettings {
         latency: draw.span_ms(1, 30),
@@ -345,8 +352,9 @@ fn extremes(draw: &mut Draw, config: &mut Config) {
 
 /// In some seeds the log's delays exceed the engine's retry interval.
 fn delays(draw: &mut Draw) -> Delays {
-    let (commit, apply, confirm) =
-        (draw.span_ms(1, 200), draw.span_ms(1, 500), draw.span_ms(1, 200));
+    let commit = draw.span_ms(1, 200);
+    let apply = draw.span_ms(1, 500);
+    let confirm = draw.span_ms(1, 200);
     let slow = draw.span_ms(500, 6_000);
     match draw.below(40) {
         0 => Delays { commit: slow, apply, confirm },

@@ -45,7 +45,8 @@ pub(super) fn rotate_leaders(draw: &mut Draw, scenario: &mut Script) {
         keep_alive: false,
         drift_ppm: None,
     }];
-    let (mut at, mut leader) = (Duration::from_secs(6), MemberId(1));
+    let mut at = Duration::from_secs(6);
+    let mut leader = MemberId(1);
     while at < FAULT_PHASE {
         leader = draw.other(leader, scenario.members);
         steps.push(step(at, Instruction::Fault(Fault::Elect { member: leader })));

@@ -143,7 +143,8 @@ pub(in crate::generate) fn pages(draw: &mut Draw, until: Duration) -> Vec<Script
     if !draw.chance(15) {
         return Vec::new();
     }
-    let (id, at) = (LeaseId::new(800_000).expect("it is not 0"), draw.moment(until));
+    let id = LeaseId::new(800_000).expect("it is not 0");
+    let at = draw.moment(until);
     let item = |number: u32| Item::from(format!("page/{number:03}").as_str());
     let count = draw.pick(&[20, 40, 100]);
     let grant = Request::Grant { id: Some(id), ttl: Ttl::from_secs(300) };
@@ -151,7 +152,8 @@ pub(in crate::generate) fn pages(draw: &mut Draw, until: Duration) -> Vec<Script
     let mut steps =
         vec![step(at, to_leader(grant)), step(at, to_leader(Request::Attach { id, items }))];
     for _ in 0..4 + draw.below(12) {
-        let (some, limit) = (item(draw.below(count)), draw.pick(&[1, 7, 40]));
+        let some = item(draw.below(count));
+        let limit = draw.pick(&[1, 7, 40]);
         let request = match draw.below(5) {
             0 => Request::Detach { id, items: vec![some] },
             1 => Request::Attach { id, items: vec![some] },
@@ -168,8 +170,10 @@ pub(in crate::generate) fn ties(draw: &mut Draw, until: Duration) -> Vec<ScriptS
     if !draw.chance(15) {
         return Vec::new();
     }
-    let (first, count) = (300_000, 2 + i64::from(draw.below(12)));
-    let (at, ttl) = (draw.moment(until), Ttl::from_secs(1 + u64::from(draw.below(5))));
+    let first = 300_000;
+    let count = 2 + i64::from(draw.below(12));
+    let at = draw.moment(until);
+    let ttl = Ttl::from_secs(1 + u64::from(draw.below(5)));
     let again = at + ttl.as_duration() * draw.below(100) / 100;
     let renewed = draw.chance(60);
     let mut steps = Vec::new();
@@ -220,8 +224,8 @@ pub(in crate::generate) fn in_starvation(draw: &mut Draw, scenario: &mut Script)
     let mut steps = Vec::new();
     for (number, (start, span)) in (0..).zip(starved) {
         let id = |lease: i64| LeaseId::new(600_000 + 10 * number + lease).expect("it is not 0");
-        let (ttl, leases) =
-            (Ttl::from_secs(1 + u64::from(draw.below(4))), 2 + i64::from(draw.below(4)));
+        let ttl = Ttl::from_secs(1 + u64::from(draw.below(4)));
+        let leases = 2 + i64::from(draw.below(4));
         let due = start + draw.moment(span);
         let granted = due.saturating_sub(ttl.as_duration());
         for id in (0..leases).map(id) {
@@ -229,7 +233,8 @@ pub(in crate::generate) fn in_starvation(draw: &mut Draw, scenario: &mut Script)
             let renews = (0..6).map(|_| due + draw.span_ms(0, 400));
             steps.extend(renews.map(|at| step(at, to_leader(Request::Renew { id }))));
         }
-        let ([owner, revoked], ttl) = ([8, 9].map(id), Ttl::from_secs(60));
+        let [owner, revoked] = [8, 9].map(id);
+        let ttl = Ttl::from_secs(60);
         for id in [owner, revoked] {
             steps.push(step(granted.min(start), to_leader(Request::Grant { id: Some(id), ttl })));
         }
@@ -338,9 +343,11 @@ pub(in crate::generate) fn large_lease(draw: &mut Draw, until: Duration) -> Vec<
     if !draw.chance(6) {
         return Vec::new();
     }
-    let (id, count) = (LeaseId::new(910_000).expect("it is not 0"), 33 + draw.below(16));
+    let id = LeaseId::new(910_000).expect("it is not 0");
+    let count = 33 + draw.below(16);
     let item = |number| Item::from(format!("tree/{number:02}"));
-    let (mut at, ttl) = (draw.moment(until / 2), draw.span(3, 8).into());
+    let mut at = draw.moment(until / 2);
+    let ttl = draw.span(3, 8).into();
     let mut steps = vec![step(at, to_leader(Request::Grant { id: Some(id), ttl }))];
     at += Duration::from_millis(500);
     steps.push(step(at, to_leader(Request::Attach { id, items: (0..count).map(item).collect() })));
@@ -393,7 +400,8 @@ pub(in crate::generate) fn watched(draw: &mut Draw, scenario: &mut Script, until
         for reader in &mut readers {
             reader.at += draw.span_ms(0, 3_000);
             if let Instruction::Fault(Fault::Subscribe { span, then, .. }) = &mut reader.action {
-                (*span, *then) = (Some(Span(Duration::from_millis(1))), Then::Read);
+                *span = Some(Span(Duration::from_millis(1)));
+                *then = Then::Read;
             }
         }
         scenario.steps.extend(readers);
@@ -460,7 +468,8 @@ pub(in crate::generate) fn stall_under_guards(
         return;
     };
     if !scenario.is_calm() && draw.chance(20) {
-        let (by, span) = (Span(draw.span_ms(1_000, 3_000)), Some(Span(Duration::from_secs(1))));
+        let by = Span(draw.span_ms(1_000, 3_000));
+        let span = Some(Span(Duration::from_secs(1)));
         let stall = Instruction::Fault(Fault::SlowDisk { member: MemberId(1), by, span });
         let write = to_leader(Request::Grant { id: None, ttl: Ttl::from_secs(5) });
         scenario.steps.extend([step(at, stall), step(at, write)]);

@@ -129,13 +129,16 @@ impl<S: Debug + Send + 'static> AnyApplication for Application<S> {
     }
 
     fn new_run(self: Arc<Self>) -> Run {
-        let (value, conditions) = ((self.new_state)(), self.conditions.clone());
+        let value = (self.new_state)();
+        let conditions = self.conditions.clone();
         let state = Arc::new(RunState::new(value, conditions, self.is_exercised.clone()));
         let monitor = self.monitor.map(|new| new());
         let network = Arc::new(ClientNetwork::new(monitor.clone()));
-        let (at_end, at_open, application) = (state.clone(), state.clone(), self.clone());
-        let (programs, has_servers) =
-            (Arc::<Mutex<BTreeMap<_, _>>>::default(), self.server.is_some());
+        let at_end = state.clone();
+        let at_open = state.clone();
+        let application = self.clone();
+        let programs = Arc::<Mutex<BTreeMap<_, _>>>::default();
+        let has_servers = self.server.is_some();
         let opened = programs.clone();
         let wrap_store = move |member, inner| {
             let store = match &application.store {
@@ -154,7 +157,8 @@ impl<S: Debug + Send + 'static> AnyApplication for Application<S> {
             options: Arc::new(self.options.clone()),
             start: Arc::new(move |process, handle| {
                 let (name, main) = &self.clients[process.client];
-                let (state, network) = (state.clone(), network.clone());
+                let state = state.clone();
+                let network = network.clone();
                 let may_crash = process.options.allows_crashes.then(|| state.clone());
                 let running = main(Client { name: name.clone(), process, handle, state, network });
                 match may_crash {

@@ -55,9 +55,11 @@ impl<S: Debug + Send + 'static> Client<S> {
     /// same in all processes, and never steps.
     #[must_use]
     pub fn system_time(&self) -> SystemTime {
-        let (shared, client) = (&self.process.shared, self.process.client);
+        let shared = &self.process.shared;
+        let client = self.process.client;
         let offset = shared.update(|world| world.client_reads_wall_clock(client));
-        let (now, by) = (shared.time.system_time(), Duration::from_nanos(offset.unsigned_abs()));
+        let now = shared.time.system_time();
+        let by = Duration::from_nanos(offset.unsigned_abs());
         if offset < 0 { now - by } else { now + by }
     }
 
@@ -138,10 +140,13 @@ impl<S: Debug + Send + 'static> Client<S> {
         label: impl Into<String>,
         operation: impl FnOnce(&mut S) -> T + Send + 'static,
     ) -> T {
-        let (shared, client) = (self.process.shared.clone(), self.process.client);
-        let (label, process, state) = (label.into(), self.process.clone(), self.state.clone());
-        let (called, [there, hold, back]) =
-            (shared.now(), shared.update(|world| world.client_calls(client, &label)));
+        let shared = self.process.shared.clone();
+        let client = self.process.client;
+        let label = label.into();
+        let process = self.process.clone();
+        let state = self.state.clone();
+        let called = shared.now();
+        let [there, hold, back] = shared.update(|world| world.client_calls(client, &label));
         // A task, because a process can pause between two instructions: no check at an `await` can hold the call back.
         let call = self.network.spawn(async move {
             process.run(async {}).await?;
@@ -179,7 +184,9 @@ impl<S: Debug + Send + 'static> Client<S> {
         label: impl Into<String>,
         operation: impl FnOnce(&mut S) -> T + Send + 'static,
     ) -> io::Result<T> {
-        let (shared, client, label) = (&self.process.shared, self.process.client, label.into());
+        let shared = &self.process.shared;
+        let client = self.process.client;
+        let label = label.into();
         let note =
             |outcome| shared.world().client_note(client, "call", &format!("{label} {outcome}"));
         match shared.update(|world| world.client_tries(client, &label)) {

@@ -91,8 +91,10 @@ impl EventLoop {
             .on_work_available(move || waker.wake_by_ref())
             .build_event_loop()
             .expect("the test program has too many open files; raise `ulimit -n`");
-        let (clock, now) = (Box::new(clock), shared.now());
-        let (handle, reading) = (runtime.handle().clone(), clock(&shared.world()).read(now));
+        let clock = Box::new(clock);
+        let now = shared.now();
+        let handle = runtime.handle().clone();
+        let reading = clock(&shared.world()).read(now);
         let running = Running {
             #[cfg(unix)]
             has_io: runtime.event_fd().is_some(),
@@ -179,7 +181,8 @@ impl Running {
             // Collects the readiness that the tasks have caused, which the next tick would hide.
             self.runtime.tick(0);
         }
-        let (sleep, unparker) = (self.runtime.next_sleep(), self.runtime.unparker());
+        let sleep = self.runtime.next_sleep();
+        let unparker = self.runtime.unparker();
         // The unpark prevents that skip. Outside a tick, either call would use up the notification of the next wake-up.
         self.runtime.tick_with(0, || {
             tokio::time::pause();

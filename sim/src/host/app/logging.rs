@@ -118,7 +118,8 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for ToTrace {
     }
 
     fn enabled(&self, metadata: &Metadata<'_>, _: Context<'_, S>) -> bool {
-        let (target, level) = (metadata.target(), *metadata.level());
+        let target = metadata.target();
+        let level = *metadata.level();
         let is_wanted =
             is_of_application(target, level) || is_of_host(target, level) && has_hosts();
         is_wanted && passes_filter(target, level) != Some(false)
@@ -139,7 +140,8 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for ToTrace {
     }
 
     fn on_event(&self, event: &Event<'_>, context: Context<'_, S>) {
-        let (mut text, mut fields) = (String::new(), Fields::default());
+        let mut text = String::new();
+        let mut fields = Fields::default();
         for span in context.event_scope(event).into_iter().flat_map(Scope::from_root) {
             let _ = match span.extensions().get::<Fields>().filter(|it| !it.0.is_empty()) {
                 Some(Fields(fields)) => write!(text, "{}{{{fields}}}: ", span.name()),

@@ -19,8 +19,10 @@ pub(in crate::host) async fn on_tokio<F: Future>(
     member: MemberId,
     host: F,
 ) -> F::Output {
-    let (driver, clock) = (Arc::<WakerSlot>::default(), move |world: &World| world.clock(member));
-    let (system, seed) = (MemberSystem::new(&shared, member, &driver), madsim::rand::random());
+    let driver = Arc::<WakerSlot>::default();
+    let clock = move |world: &World| world.clock(member);
+    let system = MemberSystem::new(&shared, member, &driver);
+    let seed = madsim::rand::random();
     let order = TaskOrder::of_seed(seed);
     let tokio = EventLoop::new(shared.clone(), clock, seed, order, driver.clone(), |builder| {
         system.configure(builder);

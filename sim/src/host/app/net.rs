@@ -276,7 +276,8 @@ impl ClientNetwork {
 
 /// Waits for the response to a connection attempt.
 async fn reach(process: &Process, to: Endpoint) -> Result<(), ErrorKind> {
-    let (shared, from) = (&process.shared, Endpoint::Client(process.client));
+    let shared = &process.shared;
+    let from = Endpoint::Client(process.client);
     Socket::handshake(shared, from, to, || true).await;
     let is_unreachable = shared.world().clients.is_unreachable(shared.now(), from, to);
     if is_unreachable { Err(ErrorKind::NetworkUnreachable) } else { Ok(()) }

@@ -90,7 +90,8 @@ impl Process {
         if let Some(sandbox) = &process.sandbox {
             // One of tokio's tasks at a time, so that a pause can begin between any two. Nothing pauses an operator.
             let tasks = if process.options.has_hosts { 64 } else { 1 };
-            let (own, driver) = (process.clone(), sandbox.driver());
+            let own = process.clone();
+            let driver = sandbox.driver();
             sandbox.node.spawn(async move { own.run_with_tokio_tasks(driver, tasks).await });
         }
         process
@@ -137,7 +138,8 @@ impl Process {
         &self,
         task: Pin<Box<F>>,
     ) -> impl Future<Output = Option<F::Output>> + use<F> {
-        let (process, task) = (self.clone(), Contained::new(task, self.sandbox.clone()));
+        let process = self.clone();
+        let task = Contained::new(task, self.sandbox.clone());
         async move { process.run(task).await }
     }
 
@@ -151,7 +153,9 @@ impl Process {
         task: impl Future<Output = T>,
         tokio_tasks: usize,
     ) -> Option<T> {
-        let (mut task, mut sleep, mut stalled_until) = (pin!(task), None, None);
+        let mut task = pin!(task);
+        let mut sleep = None;
+        let mut stalled_until = None;
         let scheduled = poll_fn(|cx| {
             loop {
                 let pause = self.pause(&mut stalled_until);

@@ -32,12 +32,15 @@ pub(super) fn connect(process: &Process, network: Arc<ClientNetwork>) -> Handle 
 }
 
 pub(super) fn serve(process: MemberProcess, network: &ClientNetwork) {
-    let (connections, platform) = (process.connections.clone(), process.platform.clone());
+    let connections = process.connections.clone();
+    let platform = process.platform.clone();
     let server =
         ClientServer::new(process.member, GROUP, Security::None, connections, platform.clone());
-    let (following, group) = (server.clone(), process.group.clone());
+    let following = server.clone();
+    let group = process.group.clone();
     platform.spawn_detached(Box::pin(async move { following.follow(&group).await }));
-    let (member, number) = (process.member, process.number);
+    let member = process.member;
+    let number = process.number;
     let accept = move |caller: &Process, origin, socket| {
         let observed = Observed { process: process.clone(), caller: caller.clone(), origin };
         server.accept(Box::new(socket), Arc::new(observed));
@@ -65,7 +68,8 @@ impl Engine for Observed {
             let why = "the simulated quota is used up; retry later";
             return Box::pin(async move { Err(Rejection::new(RejectionKind::Quota, why)) });
         }
-        let ((responder, response), call) = (oneshot::channel(), name_of_request(&request));
+        let (responder, response) = oneshot::channel();
+        let call = name_of_request(&request);
         self.process.send(Some(self.caller.client), request, responder);
         Box::pin(async move {
             let outcome = response.await.unwrap_or(Err(RequestError::Unknown));
@@ -103,7 +107,8 @@ impl Platform for ClientPlatform {
     }
 
     fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
-        let (shared, client) = (&self.process.shared, self.process.client);
+        let shared = &self.process.shared;
+        let client = self.process.client;
         let clock = shared.world().clients[client].clock();
         let now = shared.now();
         Box::pin(shared.time.sleep(clock.until(now, clock.read(now).saturating_add(duration))))

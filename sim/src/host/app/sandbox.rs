@@ -30,7 +30,8 @@ impl Sandbox {
     /// the seed and spawn the driver.
     #[cfg_attr(not(tokio_unstable), expect(unused_variables, reason = "there is no runtime"))]
     pub(super) fn new(shared: &Shared, client: usize, run: &Run) -> Self {
-        let (seed, driver) = (shared.world().clients[client].draw(), Arc::<WakerSlot>::default());
+        let seed = shared.world().clients[client].draw();
+        let driver = Arc::<WakerSlot>::default();
         let clock = shared.world().clients[client].clock();
         let system = System::new(shared, client, &driver, run);
         #[cfg(tokio_unstable)]

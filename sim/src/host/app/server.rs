@@ -286,7 +286,8 @@ impl MemberProcess {
         let group = lock(&shared.raft).get(&member)?.group.clone()?;
         let connections = lock(&shared.raft).get(&member)?.connections.clone()?;
         let platform = SimPlatform::of_process(shared, member, node.clone(), number);
-        let (engine, runtime) = (handle.downgrade(), SimRuntime { shared: shared.clone(), member });
+        let engine = handle.downgrade();
+        let runtime = SimRuntime { shared: shared.clone(), member };
         let is_running = shared.world().is_running(member, number);
         is_running.then_some(Self {
             member,
@@ -320,7 +321,8 @@ impl MemberProcess {
         let (stop, compact) = <(Arc<Notify>, Arc<Notify>)>::default();
         let control =
             Control { process: self.number, stop: stop.clone(), compact: compact.clone() };
-        let (member, group) = (self.member, self.group.clone());
+        let member = self.member;
+        let group = self.group.clone();
         let seat = ServerSeat { member, handle, group, connections, stop, compact };
         self.spawn(Box::pin(self.clone().relay(proxy)));
         self.spawn(Box::pin(on_tokio(self.runtime.clone(), program(seat, machine))));

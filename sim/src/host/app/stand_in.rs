@@ -60,7 +60,9 @@ async fn relay(process: Process, services: Services, watcher: Watcher, running: 
                 Subscription::open(&handle, watcher.scope.clone(), watcher.min_index, CAPACITY)
                     .await
                     .ok()?;
-            let (engine, mut first, mut count) = (handle.downgrade(), None, 0);
+            let engine = handle.downgrade();
+            let mut first = None;
+            let mut count = 0;
             drop(handle);
             while let Some(event) = events.recv().await {
                 first.get_or_insert(event.0);

@@ -125,7 +125,8 @@ impl<S: Debug> RunState<S> {
         let mut value = lock(&self.value);
         let result = access(&mut value);
         if shared.world().explains_failure() {
-            let (text, mut shown) = (format!("{value:?}"), lock(&self.shown));
+            let text = format!("{value:?}");
+            let mut shown = lock(&self.shown);
             if text != *shown {
                 shared.world().show_state(client, &format!("state: {}", change(&shown, &text)));
                 *shown = text;

@@ -31,7 +31,8 @@ impl Storage {
 
     /// Makes all earlier writes durable, like fsync. Takes 2 to 10 ms.
     pub async fn sync(&self) {
-        let (shared, client) = (&self.0.shared, self.0.client);
+        let shared = &self.0.shared;
+        let client = self.0.client;
         let (count, latency) = shared.world().client_syncs(client);
         shared.time.sleep(latency).await;
         shared.world().clients[client].storage_mut().sync(count);

@@ -45,7 +45,8 @@ impl Supervisor {
         match task {
             ClientTask::Start(client) => {
                 let sandbox = self.is_of_user.then(|| Sandbox::new(shared, client, &self.run));
-                let (options, previous) = (self.run.options.clone(), self.processes.get(&client));
+                let options = self.run.options.clone();
+                let previous = self.processes.get(&client);
                 let process = Process::new(shared.clone(), client, options, sandbox, previous);
                 self.start(&process, services);
             }
@@ -59,7 +60,8 @@ impl Supervisor {
                 self.run.network.wake_all();
             }
             ClientTask::Serve(member, number) => {
-                let (node, responders) = (&nodes[&member], self.responders.clone());
+                let node = &nodes[&member];
+                let responders = self.responders.clone();
                 if let Some(process) =
                     MemberProcess::find(shared, services, node, member, number, responders)
                 {
@@ -94,7 +96,8 @@ impl Supervisor {
     }
 
     fn serve(&mut self, process: MemberProcess) {
-        let (member, network) = (process.member, &self.run.network);
+        let member = process.member;
+        let network = &self.run.network;
         match &self.run.programs {
             None => remote::serve(process, network),
             Some(programs) => {
@@ -113,7 +116,9 @@ impl Supervisor {
         } else {
             stand_in::connect(process, services.clone(), self.responders.clone())
         };
-        let (main, own, client) = (self.run.start.clone(), process.clone(), process.client);
+        let main = self.run.start.clone();
+        let own = process.clone();
+        let client = process.client;
         process.start(async move || {
             let error = main(own.clone(), handle).await.err().map(|error| error.to_string());
             own.shared.update(|world| world.client_exits(client, error.as_deref()));

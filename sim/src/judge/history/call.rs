@@ -35,7 +35,8 @@ impl<'a> Call<'a> {
     pub(crate) fn evidence(self) -> impl Iterator<Item = Evidence<'a>> {
         use Evidence::{Exists, Holder, Missing};
         let named = self.request.lease();
-        let (exists, missing) = (named.map(Exists), named.map(Missing));
+        let exists = named.map(Exists);
+        let missing = named.map(Missing);
         let (first, second) = match (self.request, self.answer) {
             (Request::Grant { .. }, Ok(Response::Granted { id, .. })) => {
                 (missing, Some(Exists(*id)))

@@ -58,7 +58,8 @@ fn check_metrics(
     let Some(&metric) = Metric::VARIANTS.iter().find(is_wrong) else {
         return checks.hold(&[Property::S23]);
     };
-    let (name, shown): (&str, _) = (metric.into(), shown[metric]);
+    let name: &str = metric.into();
+    let shown = shown[metric];
     let (bound, right) = match (least[metric], most[metric]) {
         (least, most) if least == most => ("", least),
         (least, _) if shown < least => ("at least ", least),
@@ -81,7 +82,9 @@ mod tests {
     /// The member is promoted before it has applied its log.
     #[test]
     fn canary_early_promotion_deviates() {
-        let (config, state, now) = (Config::default(), StateAt::default(), Instant::ZERO);
+        let config = Config::default();
+        let state = StateAt::default();
+        let now = Instant::ZERO;
         let mut specification = Specification::new(&config, &state);
         let mut member = Member::new(&config, &state).expect("an empty state is consistent");
         let leads =
@@ -124,8 +127,10 @@ mod tests {
     fn canary_metric_out_of_bounds() {
         let mut history = History::<Conformance>::default();
         let mut see = |shown| {
-            let (mut least, mut most) = (Metrics::default(), Metrics::default());
-            (least[Metric::Revoked], most[Metric::Revoked]) = (2.0, 3.0);
+            let mut least = Metrics::default();
+            let mut most = Metrics::default();
+            least[Metric::Revoked] = 2.0;
+            most[Metric::Revoked] = 3.0;
             let mut metrics = least;
             metrics[Metric::Revoked] = shown;
             let fact = Fact::Shows { shown: &metrics, least: &least, most: &most };

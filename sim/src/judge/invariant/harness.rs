@@ -69,7 +69,9 @@ impl<I: Invariant> History<I> {
     #[expect(clippy::needless_pass_by_value, reason = "a literal reads better without a borrow")]
     pub(crate) fn check(&mut self, fact: Fact<'_>) -> Result<Checked, Broken> {
         let state = self.states.entry(self.member).or_default();
-        let (now, member, config) = (self.now, self.member, &self.config);
+        let now = self.now;
+        let member = self.member;
+        let config = &self.config;
         let clock = Instant::ZERO.saturating_add(now);
         let renewed_and_gone = &self.renewed_and_gone;
         let bound_ppm = self.bound_ppm;
@@ -202,7 +204,8 @@ pub(crate) fn entry(index: u64, command: Command) -> Entry {
 }
 
 pub(crate) fn transaction(after: u64, applied: u64) -> Transaction {
-    let (after, applied) = (LogIndex(after), LogIndex(applied));
+    let after = LogIndex(after);
+    let applied = LogIndex(applied);
     Transaction { after, applied, digest: Digest::default(), reset: false, changes: Vec::new() }
 }
 

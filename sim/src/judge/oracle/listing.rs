@@ -34,10 +34,12 @@ pub(super) fn listing_mismatch(state: &Snapshot) -> Option<&'static str> {
 
 /// Lists all leases in `order`, using several pages.
 fn listed(lessor: &Lessor, order: LeaseOrder) -> Vec<Lease> {
-    let (mut all, limit) = (Vec::new(), 2 + lessor.len() / 4);
+    let mut all = Vec::new();
+    let limit = 2 + lessor.len() / 4;
     loop {
         let page = lessor.leases(order, all.last(), limit);
-        let (is_last, is_too_long) = (page.len() < limit, page.len() > limit);
+        let is_last = page.len() < limit;
+        let is_too_long = page.len() > limit;
         all.extend(page);
         if is_too_long {
             return Vec::new();

@@ -49,8 +49,10 @@ impl Oracle {
     #[must_use]
     pub fn deviation(&self) -> Option<Violation> {
         let Deviated { at, member, deviation, .. } = self.deviated.as_ref()?;
-        let (what, lease) = (deviation.to_string(), deviation.lease);
-        let (property, member) = (Property::SPEC, Some(*member));
+        let what = deviation.to_string();
+        let lease = deviation.lease;
+        let property = Property::SPEC;
+        let member = Some(*member);
         Some(Violation { property, what, at: *at, member, lease, lessee: None })
     }
 

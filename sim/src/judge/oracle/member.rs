@@ -48,7 +48,8 @@ impl Oracle {
             leases: leases.map(|record| (record.id, (record.ttl, record.remaining))).collect(),
             items: stored.snapshot.items.iter().cloned().collect(),
         };
-        let (config, begins) = (self.config.of(member), StateAt::from(stored.clone()));
+        let config = self.config.of(member);
+        let begins = StateAt::from(stored.clone());
         // A different hash key exposes outputs that depend on table order.
         let other = config.clone().with_hash_key(!config.hash_key.unwrap_or_default());
         let other = other.with_id_salt(config.id_salt.unwrap_or(stored.id_salt));
@@ -70,7 +71,8 @@ impl Oracle {
             ..MemberModel::default()
         };
         self.check_fact(now, member, clock, &Fact::Opened { stored, difference, rotten });
-        let (applied, digest) = (stored.applied, stored.digest);
+        let applied = stored.applied;
+        let digest = stored.digest;
         let before = self.violations.len();
         self.check_fact(now, member, clock, &Fact::Stands { applied, digest });
         self.describe_difference(before, member, &stored.snapshot);
@@ -209,7 +211,8 @@ impl Oracle {
         model.unchecked += CHECKED_LEASES;
         if !trusts_engine && model.unchecked >= member.lessor().len() + model.item_cost {
             let keys = model.state.holders.keys().map(|item| item.key().len());
-            (model.unchecked, model.item_cost) = (0, keys.sum::<usize>() / BYTES_PER_LEASE);
+            model.unchecked = 0;
+            model.item_cost = keys.sum::<usize>() / BYTES_PER_LEASE;
             member.check();
         }
         if let Some(recording) = &mut self.model(id).recording {
@@ -278,7 +281,8 @@ impl Oracle {
         // In the middle of a command, the state matches no index.
         let is_mid_command = member.lessor().is_applying();
         self.model(id).metrics.is_partial = is_mid_command;
-        let (applied, digest) = (member.applied(), member.lessor().digest());
+        let applied = member.applied();
+        let digest = member.lessor().digest();
         let before = self.violations.len();
         if !is_mid_command {
             if self.model(id).specification.is_some() {
@@ -427,7 +431,8 @@ impl Oracle {
                     items.extend(model.durable.holders.keys().cloned());
                 }
                 let difference = model.store.compare(&model.durable, &leases, &items);
-                let (revoked, deletes) = (&*revoked, &*deletes);
+                let revoked = &*revoked;
+                let deletes = &*deletes;
                 let commit = Fact::Commit { transaction, revoked, deletes, difference };
                 self.check_fact(now, member, clock, &commit);
             }

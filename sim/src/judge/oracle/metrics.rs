@@ -83,7 +83,8 @@ impl Oracle {
         if metrics.is_partial {
             return;
         }
-        let (mut least, mut most) = (metrics.counters, metrics.counters);
+        let mut least = metrics.counters;
+        let mut most = metrics.counters;
         if metrics.counters[Metric::Missed] > 0.0 {
             // Each batch counts for each subscriber that misses it.
             most[Metric::Missed] = f64::INFINITY;
@@ -106,7 +107,8 @@ impl Oracle {
             between(Metric::Pending, model.pending.len(), f64::INFINITY);
             between(Metric::Held, 0, if metrics.has_backpressure { f64::INFINITY } else { 0.0 });
         }
-        let (least, most) = (&least, &most);
+        let least = &least;
+        let most = &most;
         self.check_fact(now, member, clock, &Fact::Shows { shown, least, most });
     }
 }

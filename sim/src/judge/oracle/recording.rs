@@ -96,7 +96,8 @@ impl MemberRecording {
     pub(super) fn replay(self) -> Option<String> {
         drop(self.recorder);
         let directory = self.files.lock();
-        let (files, length) = (&directory.files, directory.length());
+        let files = &directory.files;
+        let length = directory.length();
         if self.has_withheld {
             return Some("expected the recorder to write, but it withheld data".to_owned());
         }
@@ -106,7 +107,8 @@ impl MemberRecording {
         if files.len() > 2 && length > LIMIT {
             return Some(format!("expected at most {LIMIT} recorded bytes, got {length}"));
         }
-        let (mut found, mut is_complete) = (Summary::default(), false);
+        let mut found = Summary::default();
+        let mut is_complete = false;
         for (position, file) in files.values().enumerate() {
             match replay_file(file, &mut found) {
                 Ok((_, capacity)) if file.len() > capacity => {
@@ -158,7 +160,8 @@ fn replay_file(file: &[u8], found: &mut Summary) -> Result<(Begin, usize), &'sta
         return Err("the initial state is missing");
     };
     // A file may hold a multiple of the state, plus its last records.
-    let (mut left, mut longest) = (reader.unread(), 0);
+    let mut left = reader.unread();
+    let mut longest = 0;
     let capacity = (usize::try_from(LIMIT).expect("it is small") / 8).max(4 * (file.len() - left));
     let mut member = start.member;
     while let Some(record) = reader.next() {

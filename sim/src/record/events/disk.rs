@@ -62,7 +62,8 @@ impl EventLog {
             }
             Noted::Fate { number, on_platter, .. } => {
                 if let Some((n, commit)) = writing.open.remove(&number) {
-                    (cause, of) = (Some(n), commit);
+                    cause = Some(n);
+                    of = commit;
                 }
                 match on_platter {
                     OnPlatter::Kept => "kept",
@@ -94,7 +95,8 @@ impl EventLog {
         cut: Option<Cut>,
     ) -> u64 {
         let tx = of.map(|commit| commit.tx);
-        let (index, part) = (of.map(|commit| commit.index.0), of.map(|commit| commit.part));
+        let index = of.map(|commit| commit.index.0);
+        let part = of.map(|commit| commit.part);
         let n = self.push(at, cause, Body::Disk { op, what, tx, index, part, cut });
         if let Some(member) = at.member {
             self.of(member).disk = Some(n);

@@ -27,7 +27,8 @@ impl EventLog {
     pub(super) fn down(&mut self, at: &mut At) {
         let Some(member) = at.member else { return };
         let inside = self.of(member);
-        let (cause, leases) = (inside.process, inside.deadlines.forget());
+        let cause = inside.process;
+        let leases = inside.deadlines.forget();
         inside.inbound = Default::default();
         inside.input = None;
         inside.writing.ends();
@@ -68,7 +69,8 @@ impl EventLog {
             MemberInput::Installed(state) => {
                 inside.why = "install";
                 inside.deadlines.forget();
-                let (cause, index) = (self.note, state.applied.0);
+                let cause = self.note;
+                let index = state.applied.0;
                 self.plain_input(at, member, "install", cause, None, Some(index));
             }
             MemberInput::Persisted(index) => {
@@ -111,7 +113,8 @@ impl EventLog {
     }
 
     fn request(&mut self, at: &mut At, member: MemberId, ticket: Ticket, request: &Request) {
-        let (op, leases) = (text::name_of_request(request), text::leases_of_request(request));
+        let op = text::name_of_request(request);
+        let leases = text::leases_of_request(request);
         let inside = self.of(member);
         inside.why = op;
         let call = inside.inbound.admit(request);
@@ -177,7 +180,8 @@ impl EventLog {
             inside.why = if is_primary { "promote" } else { "demote" };
         }
         let lessor = handled.lessor();
-        let (why, cause) = (self.of(member).why, self.of(member).input);
+        let why = self.of(member).why;
+        let cause = self.of(member).input;
         let changes_all = turned || ["open", "install", "role"].contains(&why);
         // Another input may complete a pending renew.
         let renewing: BTreeSet<LeaseId> =
@@ -227,8 +231,8 @@ impl EventLog {
         match output {
             Output::Propose(proposal) => {
                 let command = &proposal.command;
-                let (op, leases) =
-                    (text::name_of_command(command), text::leases_of_command(command));
+                let op = text::name_of_command(command);
+                let leases = text::leases_of_command(command);
                 if !self.shows(&leases) {
                     return self.count(at, leases.first(), format!("propose {op}"));
                 }
@@ -257,7 +261,8 @@ impl EventLog {
             Output::Commit(transaction) => self.commit(at, member, cause, transaction),
             Output::Waits(ticket) => {
                 let Some(received) = self.of(member).tickets.get(ticket).copied() else { return };
-                let (ticket, call) = (Some(ticket.0), received.call);
+                let ticket = Some(ticket.0);
+                let call = received.call;
                 let body = Body::Out { kind: "waits", ticket, call, lease: None, ok: None };
                 self.push(at, Some(received.n), body);
             }
@@ -295,7 +300,8 @@ impl EventLog {
         // The last input released the response, if it came after the request.
         let cause = inside.input.filter(|input| *input > asked).unwrap_or(asked);
         let lease = text::lease_of_answer(answer).map(Number::from);
-        let (ticket, ok) = (Some(ticket.0), Some(answer.is_ok()));
+        let ticket = Some(ticket.0);
+        let ok = Some(answer.is_ok());
         let n = self.push(at, Some(cause), Body::Out { kind: "answer", ticket, call, lease, ok });
         if let Some(open) = call.and_then(|call| self.calls.get_mut(&call)) {
             open.answer = Some(n);
@@ -329,7 +335,9 @@ impl EventLog {
             self.of(member).writing.begins(tx, None, transaction.applied);
             return self.count(at, leases.first(), "commit".to_owned());
         }
-        let (mut put, mut del, mut items) = (Vec::new(), Vec::new(), Vec::new());
+        let mut put = Vec::new();
+        let mut del = Vec::new();
+        let mut items = Vec::new();
         for change in &transaction.changes {
             let hides = text::lease_of_change(change).is_some_and(|id| !shown.contains(&id));
             if hides {
@@ -347,7 +355,9 @@ impl EventLog {
                 Change::Host(..) | Change::HostState(_) => {}
             }
         }
-        let (after, index, reset) = (transaction.after.0, transaction.applied.0, transaction.reset);
+        let after = transaction.after.0;
+        let index = transaction.applied.0;
+        let reset = transaction.reset;
         let n = self.push(at, cause, Body::Commit { tx, after, index, reset, put, del, items });
         self.is_about(n, "commit", at, &shown);
         let inside = self.of(member);

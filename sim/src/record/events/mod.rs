@@ -243,7 +243,8 @@ impl EventLog {
             && let Some(deviation) = seen.oracle.deviation()
         {
             let mut because = self.because(deviation.lease, deviation.member, Some(before));
-            let (what, lease) = (&*deviation.what, deviation.lease.map(Number::from));
+            let what = &*deviation.what;
+            let lease = deviation.lease.map(Number::from);
             at.member = deviation.member;
             let n = self.push(&mut at, Some(before), Body::Deviate { what, lease });
             because.push(n);
@@ -284,7 +285,8 @@ impl EventLog {
             };
             at.member = member;
             let lease = violation.lease.map(Number::from);
-            let (property, title) = (violation.id(), violation.title());
+            let property = violation.id();
+            let title = violation.title();
             let what = violation.message();
             let mut links = because.iter().rev().filter_map(|line| self.links_of(*line));
             let call = links.clone().find_map(|links_of| links_of.call);
@@ -299,7 +301,9 @@ impl EventLog {
     #[must_use]
     pub fn finish(mut self, scenario: &Scenario, report: &Report) -> String {
         self.pass(report.virtual_time + Duration::from_secs(1));
-        let (hash, verdict, focus) = (report.trace.hash(), report.verdict(), report.focus());
+        let hash = report.trace.hash();
+        let verdict = report.verdict();
+        let focus = report.focus();
         // A member may get an input at the very time at which the run ends.
         let mut at = At { now: report.virtual_time.max(self.latest), ..At::default() };
         for (id, fault) in std::mem::take(&mut self.faults) {
@@ -521,7 +525,8 @@ fn form_of<'a>(
     leases: &BTreeSet<LeaseId>,
     effect: &'a str,
 ) -> form::Entry<'a> {
-    let (id, index) = (leases::key(entry).map(id_of), entry.index.0);
+    let id = leases::key(entry).map(id_of);
+    let index = entry.index.0;
     form::Entry { id, index, op, leases: numbers(leases), effect }
 }
 

@@ -10,7 +10,8 @@ use std::collections::BTreeMap;
 pub(super) fn pack(events: &str) -> Vec<u8> {
     let mut shapes = BTreeMap::new();
     let mut columns: Vec<Vec<Column>> = Vec::new();
-    let (mut texts, mut order) = (Vec::new(), Vec::new());
+    let mut texts = Vec::new();
+    let mut order = Vec::new();
     for line in events.lines() {
         let (shape, numbers) = take_apart(line);
         let position = *shapes.entry(shape).or_insert_with_key(|shape| {
@@ -52,7 +53,8 @@ impl Column {
 /// Replaces each number in a line by a placeholder, and returns the numbers. They are integers
 /// without leading zeros. Longer ones are split, so that each is exact in JavaScript.
 fn take_apart(line: &str) -> (String, Vec<i64>) {
-    let (mut shape, mut numbers) = (String::new(), Vec::new());
+    let mut shape = String::new();
+    let mut numbers = Vec::new();
     let mut rest = line;
     while let Some(start) = rest.find(|c: char| c.is_ascii_digit()) {
         let digits = rest[start..].bytes().take(DIGITS).take_while(u8::is_ascii_digit).count();

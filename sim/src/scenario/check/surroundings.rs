@@ -96,7 +96,8 @@ impl Checker {
     /// Validates the `[log]` table. Only the modelled log accepts the modelled log's settings.
     pub(super) fn log(&self, file: Option<Spanned<file::Log>>) -> Result<file::Log, Diagnostic> {
         let Some(file) = file else { return Ok(file::Log::default()) };
-        let (location, log) = (file.span(), file.into_inner());
+        let location = file.span();
+        let log = file.into_inner();
         let Some(name) = log.name.as_ref().filter(|name| **name != PartName::MODELLED) else {
             return Ok(log);
         };
@@ -180,7 +181,8 @@ impl Checker {
             let message = format!("leases is {leases}, but must be 1 to {MAX_LEASES}");
             return Err(diagnostic(herd.leases.span(), message));
         }
-        let (first, location) = (*herd.first_lease.get_ref(), herd.first_lease.span());
+        let first = *herd.first_lease.get_ref();
+        let location = herd.first_lease.span();
         let last = first.checked_add(i64::from(leases) - 1);
         let Some(last) = last.filter(|last| first > 0 || *last < 0) else {
             let message =

@@ -141,7 +141,8 @@ impl Client {
     /// a poll runs on until it yields.
     pub(crate) fn start(&mut self) -> usize {
         let has_crashed = self.process == Process::Killed;
-        (self.process, self.starts) = (Process::Running, self.starts + 1);
+        self.process = Process::Running;
+        self.starts += 1;
         if has_crashed { self.storage.crash(&mut self.random.1) } else { 0 }
     }
 
@@ -255,7 +256,8 @@ impl Client {
 
     /// Applies a fault. Ending the process is left to the caller.
     pub(crate) fn inject(&mut self, now: Duration, fault: &ClientFault, lasts: Duration) {
-        let (faults, until) = (&mut self.faults, now.saturating_add(lasts));
+        let faults = &mut self.faults;
+        let until = now.saturating_add(lasts);
         let extend = |end: &mut Duration| *end = until.max(*end);
         let step = i64::try_from(lasts.as_nanos()).unwrap_or(i64::MAX);
         match fault.action {
@@ -274,7 +276,8 @@ impl Client {
             ClientAction::Delay => faults.delay = lasts,
             ClientAction::Overtake => {
                 faults.cut_offs.push((None, until));
-                (faults.hold, faults.successor) = (lasts, None);
+                faults.hold = lasts;
+                faults.successor = None;
             }
             ClientAction::Stall => faults.stalled_until = until,
             ClientAction::Stop => self.process = Process::Stopping,

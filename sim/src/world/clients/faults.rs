@@ -24,7 +24,8 @@ impl World {
         window: ClientWindow,
         call: Option<&str>,
     ) {
-        let (now, name) = (self.now(), self.clients.name(client));
+        let now = self.now();
+        let name = self.clients.name(client);
         self.clients.survey(|survey| survey.record(now, name, window, call));
         if let Some(fault) = self.clients.trigger(client, window, call) {
             self.inject_client_fault(client, &fault);

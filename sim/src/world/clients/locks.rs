@@ -70,7 +70,8 @@ impl Locks {
                 break;
             }
         }
-        let (mut path, mut next) = (Vec::new(), waits.first());
+        let mut path = Vec::new();
+        let mut next = waits.first();
         while let Some(wait) = next {
             if let Some(start) = path.iter().position(|seen| seen == wait) {
                 return path.split_off(start);
@@ -92,7 +93,8 @@ mod tests {
 
     #[test]
     fn cycle_omits_other_waiters() {
-        let (mut locks, [x, y, z]) = (Locks::default(), ["x", "y", "z"].map(Item::from));
+        let mut locks = Locks::default();
+        let [x, y, z] = ["x", "y", "z"].map(Item::from);
         for (client, lock) in [&x, &y, &z].into_iter().enumerate() {
             locks.acquire(client, lock, LogIndex(1));
         }

@@ -193,7 +193,8 @@ impl Clients {
         request: &Request,
     ) -> (u64, Duration) {
         let id = self.next_request();
-        let (state, write) = (&mut self.all[client], is_shown(request).then(|| request.clone()));
+        let state = &mut self.all[client];
+        let write = is_shown(request).then(|| request.clone());
         let name = name_of_request(request);
         self.pending.insert(id, Pending { client, member: state.member(), name, write });
         (id, state.latency(now) + state.take_delay())

@@ -91,8 +91,10 @@ impl World {
         let describe = |wait: Wait<'_>| {
             format!("{} {}", self.clients.name(wait.client), self.describe_wait(wait))
         };
-        let (locks, now) = (&self.clients.locks, self.now());
-        let (cycle, waits) = (locks.cycle(), locks.waits());
+        let locks = &self.clients.locks;
+        let now = self.now();
+        let cycle = locks.cycle();
+        let waits = locks.waits();
         let others = waits.filter(|wait| !cycle.contains(wait)).map(describe);
         let mut lines: Vec<_> = others.map(|text| format!("waiting: {text}")).collect();
         if !cycle.is_empty() {

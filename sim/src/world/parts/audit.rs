@@ -36,7 +36,8 @@ enum Stage {
 
 impl Audit {
     pub(crate) fn new(began: Duration, bound: Duration) -> Self {
-        let (probes, abandoned_until) = (Vec::new(), Duration::ZERO);
+        let probes = Vec::new();
+        let abandoned_until = Duration::ZERO;
         Self { began, bound, stage: Stage::Draining, probes, read_back: None, abandoned_until }
     }
 

@@ -88,7 +88,8 @@ impl Deployment {
 
     /// Starts a new cluster of one member.
     pub(crate) fn bootstrap(&mut self, founder: MemberId) {
-        (self.founders, self.voters) = (vec![founder], [founder].into());
+        self.founders = vec![founder];
+        self.voters = [founder].into();
     }
 
     pub(crate) fn reset_address(&mut self, member: MemberId) {

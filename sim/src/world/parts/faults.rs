@@ -114,7 +114,8 @@ impl Faults {
         until: Duration,
         no_effect: String,
     ) {
-        let (no_effect, actions) = (Some(no_effect), 0);
+        let no_effect = Some(no_effect);
+        let actions = 0;
         self.count_operation(name, no_effect.clone());
         self.injectors.push(RunningInjector {
             step,
@@ -172,7 +173,8 @@ impl RunningInjector {
         has_tap: bool,
         call: impl FnOnce(&mut dyn Injector, &mut Context) -> bool,
     ) -> (bool, Context) {
-        let (member, actions) = (self.member, Vec::new());
+        let member = self.member;
+        let actions = Vec::new();
         let mut context =
             Context { now, member, members, has_tap, actions, effect: None, wake_after: None };
         let result = call(&mut *self.injector, &mut context);

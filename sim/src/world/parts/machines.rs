@@ -36,12 +36,14 @@ impl Machines {
             clock: Clock::new(clocks.offset(member), clocks.drift_ppm(member)),
             highest_reading: Instant::ZERO,
         });
-        let (disk_random, store_random) = (Stream::Disks.of(*seed), Stream::Stores.of(*seed));
+        let disk_random = Stream::Disks.of(*seed);
+        let store_random = Stream::Stores.of(*seed);
         Self { all: all.collect(), disk_random, store_random }
     }
 
     pub(crate) fn reseed(&mut self, seed: u64) {
-        (self.disk_random, self.store_random) = (Stream::Disks.of(seed), Stream::Stores.of(seed));
+        self.disk_random = Stream::Disks.of(seed);
+        self.store_random = Stream::Stores.of(seed);
     }
 
     pub(crate) fn draw_for_disk(&mut self) -> u64 {

@@ -78,7 +78,8 @@ pub(crate) enum Readable<'a> {
 
 impl Pipe {
     pub(crate) fn new(now: Duration, from: Endpoint, to: Endpoint, is_from_dialer: bool) -> Self {
-        let (in_flight, received) = (VecDeque::new(), VecDeque::new());
+        let in_flight = VecDeque::new();
+        let received = VecDeque::new();
         Self {
             from,
             to,

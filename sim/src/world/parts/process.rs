@@ -73,8 +73,11 @@ impl Process {
     }
 
     pub(super) fn boot(&mut self, now: Duration) {
-        (self.state, self.since, self.number) = (ProcessState::Opening, now, self.number + 1);
-        (self.resigned, self.failure) = (false, None);
+        self.state = ProcessState::Opening;
+        self.since = now;
+        self.number += 1;
+        self.resigned = false;
+        self.failure = None;
     }
 
     pub(crate) fn serve(&mut self) {
@@ -82,11 +85,13 @@ impl Process {
     }
 
     pub(crate) fn stop(&mut self, now: Duration) {
-        (self.state, self.since) = (ProcessState::Stopping, now);
+        self.state = ProcessState::Stopping;
+        self.since = now;
     }
 
     pub(super) fn exit(&mut self) {
-        (self.state, self.paused) = (ProcessState::Down, None);
+        self.state = ProcessState::Down;
+        self.paused = None;
     }
 
     pub(crate) fn record_late_response(&mut self) {

@@ -73,7 +73,8 @@ impl Run {
     }
 
     pub(crate) fn begin_audit(&mut self, bound: Duration) {
-        (self.phase, self.audit) = (Phase::Audit, Some(Audit::new(self.now, bound)));
+        self.phase = Phase::Audit;
+        self.audit = Some(Audit::new(self.now, bound));
     }
 
     pub(crate) fn audit(&self) -> Option<&Audit> {
@@ -91,7 +92,8 @@ impl Run {
 
     pub(crate) fn end(&mut self) {
         self.audited_until = self.audit.is_some().then_some(self.now);
-        (self.phase, self.until) = (Phase::Over, None);
+        self.phase = Phase::Over;
+        self.until = None;
     }
 
     /// When the run ended, unless it did so at the scenario's duration or with a violation.

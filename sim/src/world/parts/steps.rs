@@ -40,7 +40,8 @@ pub(crate) enum Task {
 
 impl Steps {
     pub(crate) fn new(scenario: &Script) -> Self {
-        let (all, original) = (scenario.steps.clone(), scenario.steps.len());
+        let all = scenario.steps.clone();
+        let original = scenario.steps.len();
         Self { all, original, pending: 0, answers: BTreeMap::new(), retries: BTreeMap::new() }
     }
 

@@ -21,7 +21,8 @@ fn assert_write(members: u8, fault: &str, holds: fn(bool, Duration) -> bool) {
         .client("a", async |client| {
             let lease = client.handle().grant(None, lessor::Ttl::from_secs(60)).await?.id;
             sleep(11 * SECOND / 2 - client.elapsed()).await;
-            let (start, key) = (client.elapsed(), "k".repeat(4_000));
+            let start = client.elapsed();
+            let key = "k".repeat(4_000);
             let is_ok = client.handle().attach(lease, [key.as_str()]).await.is_ok();
             client.state(|write| *write = Some((is_ok, client.elapsed() - start)));
             Ok(())
@@ -71,7 +72,8 @@ fn close_fails_blocked_writer() {
 fn response_follows_shutdown() {
     let simulation = Simulation::new(|| 0)
         .client("server", async |client| {
-            let (mut stream, mut request) = (client.listen(7)?.accept().await?, Vec::new());
+            let mut stream = client.listen(7)?.accept().await?;
+            let mut request = Vec::new();
             stream.read_to_end(&mut request).await?;
             Ok(stream.write_all(&request).await?)
         })

@@ -210,7 +210,8 @@ fn kill_closes_streams_deterministically() {
         .client("server", async |client| {
             let mut listener = client.listen(7)?;
             loop {
-                let (mut stream, client) = (listener.accept().await?, client.clone());
+                let mut stream = listener.accept().await?;
+                let client = client.clone();
                 tokio::spawn(async move {
                     let number = stream.read_u8().await.ok();
                     let _ = stream.read_u8().await;

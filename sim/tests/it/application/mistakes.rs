@@ -58,8 +58,9 @@ fn unlock_before_drain() {
             .clients(["a", "b"], async move |client| {
                 let session = Session::new(client.handle(), TTL).await?;
                 let guard = Mutex::new(&session, "jobs")?.lock().await?;
-                let (mut stop, mut jobs, mut ticks) =
-                    (pin!(client.stop_requested()), JoinSet::new(), interval(SECOND));
+                let mut stop = pin!(client.stop_requested());
+                let mut jobs = JoinSet::new();
+                let mut ticks = interval(SECOND);
                 let work = async {
                     loop {
                         tokio::select! {
@@ -113,7 +114,8 @@ fn validity_by_wall_clock() {
     assert_found("wall clock steps back", |mistake| {
         Simulation::new(Vec::new)
             .clients(["a", "b"], async move |client| {
-                let (leases, epoch) = (client.handle(), std::time::UNIX_EPOCH);
+                let leases = client.handle();
+                let epoch = std::time::UNIX_EPOCH;
                 let now = || match mistake {
                     true => client.system_time().duration_since(epoch).unwrap(),
                     false => Duration::from_nanos(leases.executor().now().as_nanos()),
@@ -202,7 +204,8 @@ fn both_copies_in_memory() {
                 }
             })
             .client("backup", async move |client| {
-                let (storage, mut listener) = (client.storage(), client.listen(1)?);
+                let storage = client.storage();
+                let mut listener = client.listen(1)?;
                 let mut highest =
                     storage.get("id").map_or(0, |it| u64::from_be_bytes(it.try_into().unwrap()));
                 loop {

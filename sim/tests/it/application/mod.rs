@@ -136,7 +136,8 @@ fn client_faults_are_isolated() {
     {
         let simulation = Simulation::new(|| [(0, 0, 0); 2])
             .clients(["a", "b"], async |client| {
-                let (own, ticker) = (usize::from(client.name() == "b"), client.clone());
+                let own = usize::from(client.name() == "b");
+                let ticker = client.clone();
                 client.state(|state| state[own].0 += 1);
                 client.handle().executor().spawn(async move {
                     loop {

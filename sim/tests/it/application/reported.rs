@@ -21,7 +21,8 @@ fn workers_outlive_the_leadership() {
                 loop {
                     let session = Session::new(client.handle(), TTL).await?;
                     let leadership = Election::new(&session, "leader")?.campaign("").await?;
-                    let (client, token) = (client.clone(), leadership.token());
+                    let client = client.clone();
+                    let token = leadership.token();
                     let work = async move {
                         let mut ticks = interval(SECOND);
                         loop {
@@ -72,7 +73,8 @@ fn watchdog_outlives_a_cancelled_acquire() {
                 let leases = client.handle();
                 loop {
                     sleep(3 * SECOND).await;
-                    let (id, own) = (leases.grant(None, TTL).await?.id, leases.clone());
+                    let id = leases.grant(None, TTL).await?.id;
+                    let own = leases.clone();
                     let watchdog = tokio::spawn(async move {
                         loop {
                             sleep(SECOND).await;
@@ -136,7 +138,8 @@ fn retries_on_a_broken_stream() {
             .client("registry", async |client| {
                 let mut listener = client.listen(1)?;
                 loop {
-                    let (mut stream, client) = (listener.accept().await?, client.clone());
+                    let mut stream = listener.accept().await?;
+                    let client = client.clone();
                     tokio::spawn(async move {
                         while stream.read_u8().await.is_ok() && stream.write_u8(0).await.is_ok() {
                             client.state(|last| *last = client.elapsed());

@@ -47,8 +47,8 @@ fn failure_shows_attaches_resynchronisations_and_state() {
     });
     let simulation = simulation.invariant("one list", |lists| lists.len() < 2);
     let failure = replay(simulation, &[("5s", "action = 'disconnect', lasts = '3s'")]).unwrap_err();
-    let (text, page) =
-        (failure.to_string(), std::fs::read_to_string(failure.timeline().unwrap()).unwrap());
+    let text = failure.to_string();
+    let page = std::fs::read_to_string(failure.timeline().unwrap()).unwrap();
     for part in [
         "a: releases x",
         "a: attach",

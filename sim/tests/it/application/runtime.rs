@@ -18,7 +18,8 @@ fn timers_are_exact() {
     let simulation = Simulation::new(Vec::new).client("a", async |client| {
         let mut tasks = JoinSet::new();
         for millis in [1, 7, 64, 999, 4_097, 15_000] {
-            let (client, duration) = (client.clone(), Duration::from_millis(millis));
+            let client = client.clone();
+            let duration = Duration::from_millis(millis);
             tasks.spawn(async move {
                 let start = client.elapsed();
                 timeout(duration, sleep(2 * duration + SECOND)).await.unwrap_err();
@@ -39,7 +40,8 @@ fn select_and_watch_are_seeded() {
     let simulation = Simulation::new(String::new).clients(["a", "b"], async |client| {
         let (sender, receiver) = watch::channel(());
         for name in '0'..='3' {
-            let (client, mut receiver) = (client.clone(), receiver.clone());
+            let client = client.clone();
+            let mut receiver = receiver.clone();
             tokio::spawn(async move {
                 while receiver.changed().await.is_ok() {
                     client.state(|order| order.push(name));
@@ -203,11 +205,13 @@ fn task_panic_can_be_allowed() {
 #[test]
 fn process_has_one_clock() {
     let main = async |client: Client<Duration>| loop {
-        let (executor, start) = (client.handle().executor(), Instant::now());
+        let executor = client.handle().executor();
+        let start = Instant::now();
         let own = executor.now();
         sleep(10 * SECOND).await;
         assert_eq!(start.elapsed().abs_diff(executor.now().saturating_since(own)).as_micros(), 0);
-        let (std, tokio) = (std::time::Instant::now(), Instant::now().into_std());
+        let std = std::time::Instant::now();
+        let tokio = Instant::now().into_std();
         client.state(|gap| *gap = std.max(tokio) - std.min(tokio));
     };
     let directory = tempfile::tempdir().unwrap();

@@ -36,7 +36,8 @@ fn echo_survives_faults() {
         let exchange = async {
             let mut stream = TcpStream::connect("Server:80").await?;
             stream.set_nodelay(true)?;
-            let ((mut reader, mut writer), mut received) = (stream.split(), Vec::new());
+            let (mut reader, mut writer) = stream.split();
+            let mut received = Vec::new();
             let write = async { writer.write_all(&sent).await.and(writer.shutdown().await) };
             tokio::try_join!(write, reader.read_to_end(&mut received)).map(|_| received)
         };
@@ -82,7 +83,8 @@ fn ports_follow_their_listener() {
     let main = async |client: Client<bool>| {
         let kind = |error: std::io::Error| error.kind();
         let listener = std::net::TcpListener::bind("127.0.0.1:0")?;
-        let (address, copy) = (listener.local_addr()?, listener.try_clone()?);
+        let address = listener.local_addr()?;
+        let copy = listener.try_clone()?;
         drop(listener);
         assert_eq!(
             TcpListener::bind(address).await.map_err(kind).unwrap_err(),

@@ -55,7 +55,8 @@ impl Arbitrary for Edited {
 
 impl Arbitrary for Edit {
     fn arbitrary(g: &mut Gen) -> Self {
-        let (at, from) = (usize::arbitrary(g), usize::arbitrary(g));
+        let at = usize::arbitrary(g);
+        let from = usize::arbitrary(g);
         // Favours the file's header, which varies more than its many steps.
         let at = if bool::arbitrary(g) { at % 16 } else { at };
         match u8::arbitrary(g) % 12 {
@@ -83,7 +84,9 @@ impl Edited {
 
 impl Edit {
     fn apply(&self, text: &mut String) {
-        let (lines, words, letters) = (lines(text), words(text), letters(text));
+        let lines = lines(text);
+        let words = words(text);
+        let letters = letters(text);
         let place = |places: &[Range<usize>], at: usize| match places.len() {
             0 => 0..0,
             many => places[at % many].clone(),

@@ -46,7 +46,8 @@ pub(crate) async fn watch(
             }
         });
     }
-    let (writer, mut latencies) = (Client::new(writer), Vec::new());
+    let writer = Client::new(writer);
+    let mut latencies = Vec::new();
     let lease = grant(&writer).await?;
     let start = Instant::now();
     while start.elapsed() < duration {
@@ -68,9 +69,11 @@ pub(crate) async fn lock(
     duration: Duration,
 ) -> Result<(), Status> {
     let start = Instant::now() + Duration::from_millis(500);
-    let (timed, released) = (&(start..start + duration), &Cell::new(None));
+    let timed = &(start..start + duration);
+    let released = &Cell::new(None);
     let contend = async |url: &String| {
-        let (client, mut handovers) = (Client::new(url), Vec::new());
+        let client = Client::new(url);
+        let mut handovers = Vec::new();
         let request = LockRequest { name: "lock".into(), lease: grant(&client).await? };
         while Instant::now() < timed.end {
             let held: LockResponse = client.call("v3lockpb.Lock/Lock", request.clone()).await?;
@@ -94,7 +97,8 @@ pub(crate) async fn failover(url: &str, duration: Duration) -> Result<(), Status
     let client = Client::new(url);
     client.put("key", [0; 16], 0).await?;
     let start = Instant::now();
-    let (mut last, mut longest) = (start, Duration::ZERO);
+    let mut last = start;
+    let mut longest = Duration::ZERO;
     // The gap must have ended.
     while last - start < duration {
         assert!(last.elapsed() < Duration::from_secs(60), "no put has succeeded for a minute");

@@ -50,7 +50,8 @@ pub(crate) fn percentile(latencies: &mut [Duration], percent: usize) -> f64 {
 
 /// Returns the latencies of the requests that end within `timed`.
 async fn run(client: Client, kind: Kind, timed: Range<Instant>) -> Result<Vec<Duration>, Status> {
-    let (id, mut latencies) = (grant(&client).await?, Vec::new());
+    let id = grant(&client).await?;
+    let mut latencies = Vec::new();
     let renew = LeaseKeepAliveRequest { id };
     let (renews, mut renewed) = client
         .stream::<_, LeaseKeepAliveResponse>("etcdserverpb.Lease/LeaseKeepAlive", renew)
@@ -84,7 +85,8 @@ async fn run(client: Client, kind: Kind, timed: Range<Instant>) -> Result<Vec<Du
 pub(crate) async fn fill(url: &str, keys: Range<usize>) -> Result<(), Status> {
     let client = Client::new(url);
     let tasks = (0..256).map(|offset| {
-        let (client, keys) = (client.clone(), keys.clone());
+        let client = client.clone();
+        let keys = keys.clone();
         async move {
             for key in keys.skip(offset).step_by(256) {
                 client.put(format!("{key:016}"), [0; 16], grant(&client).await?).await?;

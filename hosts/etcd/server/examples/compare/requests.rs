@@ -50,7 +50,8 @@ impl Requests {
     }
 
     pub(crate) fn put(&mut self) -> PutRequest {
-        let (ignore_value, ignore_lease) = (self.one_in(12), self.one_in(12));
+        let ignore_value = self.one_in(12);
+        let ignore_lease = self.one_in(12);
         PutRequest {
             key: self.key(),
             value: if ignore_value && !self.one_in(9) { Vec::new() } else { self.value() },

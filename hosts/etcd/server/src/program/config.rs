@@ -196,7 +196,8 @@ fn data_dir(
 
 fn node_settings(args: &Args, warnings: &mut Vec<String>) -> Result<Settings, String> {
     let mut node = Settings::default();
-    (node.member, node.blocking_reads) = (member_id(&args.name), 2);
+    node.member = member_id(&args.name);
+    node.blocking_reads = 2;
     if !args.experimental_watch_progress_notify_interval.is_zero() {
         node.progress_interval =
             args.experimental_watch_progress_notify_interval.max(MIN_PROGRESS_INTERVAL);
@@ -212,8 +213,8 @@ fn node_settings(args: &Args, warnings: &mut Vec<String>) -> Result<Settings, St
         warnings.push(format!("--max-request-bytes is lowered to {MAX_REQUEST_BYTES}"));
     }
     let limits = &mut node.limits;
-    (limits.request_bytes, limits.operations) =
-        (args.max_request_bytes.min(MAX_REQUEST_BYTES), args.max_txn_ops);
+    limits.request_bytes = args.max_request_bytes.min(MAX_REQUEST_BYTES);
+    limits.operations = args.max_txn_ops;
     limits.nested_operations = limits.nested_operations.max(8 * args.max_txn_ops);
     Ok(node)
 }

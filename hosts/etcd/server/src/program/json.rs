@@ -48,8 +48,9 @@ pub(super) async fn serve(
         ));
     }
     let descriptor = descriptor(method);
-    let (input, output, is_stream) =
-        (descriptor.input(), descriptor.output(), descriptor.is_server_streaming());
+    let input = descriptor.input();
+    let output = descriptor.output();
+    let is_stream = descriptor.is_server_streaming();
     let (call, request) = Call::admit(service.clone(), budget, method, request)?;
     let reader = service.clone();
     // Base64 takes four bytes for three.
@@ -106,7 +107,8 @@ fn descriptor(method: &Method) -> MethodDescriptor {
 }
 
 fn stream_error(status: &Status) -> Bytes {
-    let (code, http) = (status.code() as i32, http_status(status.code()).as_u16());
+    let code = status.code() as i32;
+    let http = http_status(status.code()).as_u16();
     let error =
         json!({ "code": code, "grpc_code": code, "http_code": http, "message": status.message() });
     format!("{}\n", json!({ "error": error })).into()
@@ -133,10 +135,8 @@ async fn translate(
 }
 
 fn to_protobuf(descriptor: MessageDescriptor, text: &[u8]) -> Result<Bytes, Status> {
-    let (mut parser, options) = (
-        serde_json::Deserializer::from_slice(text),
-        DeserializeOptions::new().deny_unknown_fields(false),
-    );
+    let mut parser = serde_json::Deserializer::from_slice(text);
+    let options = DeserializeOptions::new().deny_unknown_fields(false);
     let message = DynamicMessage::deserialize_with_options(descriptor, &mut parser, &options);
     let message =
         message.map_err(|error| Status::invalid_argument(format!("invalid request: {error}")))?;

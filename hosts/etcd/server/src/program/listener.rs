@@ -105,7 +105,9 @@ impl Listener {
                 metrics::counter!("lessor_server_connections_refused_total").increment(1);
                 continue;
             };
-            let (tls, service, serves_rpcs) = (self.tls.clone(), service.clone(), self.serves_rpcs);
+            let tls = self.tls.clone();
+            let service = service.clone();
+            let serves_rpcs = self.serves_rpcs;
             tokio::spawn(async move {
                 if let Err(error) = serve_connection(stream, tls, service, serves_rpcs).await {
                     debug!(%error, "a connection failed");

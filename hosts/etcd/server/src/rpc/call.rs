@@ -54,10 +54,8 @@ impl Call {
         let permit = Arc::new(
             permit.inspect_err(|status| service.statistics().start(method).end(status.code()))?,
         );
-        let (charged, timeout) = (
-            (method.shape != Shape::Bidirectional).then(|| permit.clone()),
-            timeout(request.headers()),
-        );
+        let charged = (method.shape != Shape::Bidirectional).then(|| permit.clone());
+        let timeout = timeout(request.headers());
         let is_compressed = charged.is_some() && request.headers().contains_key("grpc-encoding");
         let request = request.map(|body| {
             Body::new(StreamBody::new(BodyStream::new(body).map(move |frame| {
@@ -89,7 +87,8 @@ impl Call {
             requests =
                 requests.and_then(move |it| ready(permit.charge(it.len()).map(|()| it))).boxed();
         }
-        let (mut observed, timeout) = (self.service.statistics().start(self.method), self.timeout);
+        let mut observed = self.service.statistics().start(self.method);
+        let timeout = self.timeout;
         let requests = self.service.statistics().requests(requests);
         let is_unary = self.method.shape == Shape::Unary;
         let responses = self.start(requests);

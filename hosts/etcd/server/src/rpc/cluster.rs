@@ -30,7 +30,8 @@ impl Context {
         let mut list = self.engine.node.member_list(request).await.map_err(status)?;
         let scheme = if self.service.config.has_peer_tls { "https" } else { "http" };
         let member = |entry: RosterEntry| {
-            let (id, is_learner) = (entry.member.0, !entry.votes);
+            let id = entry.member.0;
+            let is_learner = !entry.votes;
             let known = list.members.iter().find(|member| member.id == id);
             let mut member = Member { id, is_learner, ..known.cloned().unwrap_or_default() };
             if member.peer_ur_ls.is_empty() {
@@ -64,7 +65,8 @@ impl Context {
         let url = url
             .ok_or_else(|| Status::invalid_argument("etcdserver: given member URLs are invalid"))?;
         let listed = self.member_list(MemberListRequest { linearizable: true }).await?.members;
-        let (roster, address) = (self.roster().await?, url.address.clone());
+        let roster = self.roster().await?;
+        let address = url.address.clone();
         if roster.at(&address).is_some()
             || listed.iter().any(|it| it.peer_ur_ls.contains(&url.to_string()))
         {
@@ -99,7 +101,8 @@ impl Context {
     ) -> Result<MemberRemoveResponse, Status> {
         self.require_admin()?;
         self.engine.node.sync().await.map_err(status)?;
-        let (id, roster) = (MemberId(request.id), self.roster().await?);
+        let id = MemberId(request.id);
+        let roster = self.roster().await?;
         if roster.get(id).is_none() {
             return Err(Status::not_found("etcdserver: member not found"));
         }
@@ -134,7 +137,8 @@ impl Context {
         request: MoveLeaderRequest,
     ) -> Result<MoveLeaderResponse, Status> {
         self.require_admin()?;
-        let (target, roster) = (MemberId(request.target_id), self.roster().await?);
+        let target = MemberId(request.target_id);
+        let roster = self.roster().await?;
         let members = self.engine.group.members().await;
         let members = members.map_err(|_| Status::failed_precondition("etcdserver: not leader"))?;
         let is_able = members.iter().any(|it| it.member == target && it.votes && it.is_heard);
@@ -167,7 +171,8 @@ impl Context {
 
     /// A client of a member's peer port.
     pub(super) fn admin(&self, roster: &Roster, member: MemberId) -> Option<Admin> {
-        let (config, raft) = (&self.service.config, &self.service.config.raft);
+        let config = &self.service.config;
+        let raft = &self.service.config.raft;
         // Behind NAT a member may not reach its own advertised address, but only that is in its certificate.
         let own = raft.listen.as_ref().filter(|_| member == raft.member && !config.has_peer_tls);
         let address = own.or(roster.get(member)?.address.as_ref()).or(raft.members.get(&member))?;

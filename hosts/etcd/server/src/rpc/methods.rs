@@ -150,7 +150,8 @@ const fn bidirectional(
 
 fn txn(context: Context, requests: Requests) -> Running {
     async move {
-        let (request, node) = (single(requests).await?, &context.engine.node);
+        let request = single(requests).await?;
+        let node = &context.engine.node;
         if !has_operation(&request, |it| !matches!(it, Operation::RequestRange(_))) {
             return respond_if_room(&context, &node.txn(request).await.map_err(status)?);
         }
@@ -193,7 +194,8 @@ fn watch(context: Context, requests: Requests) -> Running {
 
 fn keep_alive(context: Context, requests: Requests) -> Running {
     let renew = move |request| {
-        let (node, service) = (context.engine.node.clone(), context.service.clone());
+        let node = context.engine.node.clone();
+        let service = context.service.clone();
         async move {
             let request: LeaseKeepAliveRequest = decode(request)?;
             tokio::select! {

@@ -66,7 +66,8 @@ impl Statistics {
         write: impl Future<Output = Result<T, lessor_etcd::Error>>,
     ) -> Result<T, lessor_etcd::Error> {
         self.update(|all| all.pending.increment(1));
-        let (_pending, result) = (Proposal(self), write.await);
+        let _pending = Proposal(self);
+        let result = write.await;
         if result.as_ref().is_err_and(|error| error.code() == Code::Unavailable as i32) {
             self.update(|all| all.failed.increment(1));
         }
@@ -115,7 +116,8 @@ impl Observed {
 impl Drop for Observed {
     fn drop(&mut self) {
         let Some(all) = &self.statistics.0 else { return };
-        let (series, code) = (all.of(self.method), self.code.unwrap_or(Code::Cancelled));
+        let series = all.of(self.method);
+        let code = self.code.unwrap_or(Code::Cancelled);
         if code == Code::Ok {
             series.succeeded.increment(1);
         } else {

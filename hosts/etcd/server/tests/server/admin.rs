@@ -53,7 +53,8 @@ async fn rejoin_after_disk_loss() {
     let (mut servers, peers) = three("--enable-admin-api").await;
     put(&servers[0], "a", "1", 0).await;
     assert_eq!(add(&servers[0], "nowhere").await, Err(Code::InvalidArgument));
-    let (mut lost, mut id) = (servers.remove(2), 3);
+    let mut lost = servers.remove(2);
+    let mut id = 3;
     // Its flags stay those of a founder, as in a StatefulSet.
     for starts_first in [false, true] {
         assert_eq!(lost.client.count("a").await, 1);
@@ -166,7 +167,8 @@ async fn defragment_and_restore_snapshot() {
         let snapshot = server
             .client
             .stream::<_, SnapshotResponse>("etcdserverpb.Maintenance/Snapshot", SnapshotRequest {});
-        let ((_requests, mut chunks), mut file) = (snapshot.await?, Vec::new());
+        let (_requests, mut chunks) = snapshot.await?;
+        let mut file = Vec::new();
         while let Some(chunk) = chunks.message().await? {
             file.extend(chunk.blob);
         }

@@ -39,8 +39,8 @@ impl Client {
         Q: Message + 'static,
         R: Message + Default + 'static,
     {
-        let ((mut grpc, path), (sender, mut receiver)) =
-            (self.ready(method).await?, mpsc::unbounded_channel());
+        let (mut grpc, path) = self.ready(method).await?;
+        let (sender, mut receiver) = mpsc::unbounded_channel();
         assert!(sender.send(first).is_ok());
         let requests = Request::new(stream::poll_fn(move |cx| receiver.poll_recv(cx)));
         Ok((sender, grpc.streaming(requests, path, ProstCodec::default()).await?.into_inner()))

@@ -110,8 +110,8 @@ async fn replace_and_restore_members() {
     assert_eq!(servers[1].exit().await.code(), Some(1));
     eventually(async || listed(&joiner).await == [1, 3, 4]).await;
 
-    let (mut restored, backup) =
-        (member(1, &[free_address()], ""), joiner.directory.path().join("backup"));
+    let mut restored = member(1, &[free_address()], "");
+    let backup = joiner.directory.path().join("backup");
     eventually(async || admin.backup(&backup).await.is_ok()).await;
     lessor_raft::restore(
         backup,
@@ -165,7 +165,8 @@ async fn last_member_reads_own_writes() {
     for server in &servers {
         server.send("KILL").await;
     }
-    let (key, range_end) = ("a".into(), "b".into());
+    let key = "a".into();
+    let range_end = "b".into();
     let read = RangeRequest { key, range_end, serializable: true, ..Default::default() };
     let read = last.client.call::<_, RangeResponse>("etcdserverpb.KV/Range", read).await;
     // On a busy machine the last write may have been acknowledged before this member applied it.
@@ -215,7 +216,8 @@ async fn idle_watch_resumes_after_compaction() {
         let request = WatchCreateRequest { start_revision: 3, ..prefix(key) };
         served(async || watch(&server.client, request.clone()).await).await.unwrap()
     };
-    let (mut quiet, mut deleted) = (resume("quiet").await, resume("b").await);
+    let mut quiet = resume("quiet").await;
+    let mut deleted = resume("b").await;
     put(&server, "quiet", "", 0).await;
     assert_eq!(next(&mut quiet.1).await.events.len(), 1);
     assert!(next(&mut deleted.1).await.compact_revision >= 7);

@@ -7,7 +7,8 @@ use crate::process::Server;
 
 fn spawn(text: &str) -> Server {
     let mut server = Server::new("http", "--config-file etcd.yml");
-    let (client, peer) = (&server.address, free_address());
+    let client = &server.address;
+    let peer = free_address();
     let text =
         format!("listen-client-urls: http://{client}\nlisten-peer-urls: http://{peer}\n{text}\n");
     std::fs::write(server.directory.path().join("etcd.yml"), text).unwrap();

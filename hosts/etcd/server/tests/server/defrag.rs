@@ -24,7 +24,8 @@ async fn defragment(server: &Server) {
 /// Has one stream or waiting call of each kind at the first member, while all members defragment in turn.
 async fn stream_through_defrag(servers: &[Server]) -> Result<(), Status> {
     let client = &servers[0].client;
-    let (holder, waiter) = (client.grant(86_400).await?, client.grant(86_400).await?);
+    let holder = client.grant(86_400).await?;
+    let waiter = client.grant(86_400).await?;
     let acquire = async |lease| {
         let lock = LockRequest { name: "q-lock".into(), lease };
         let campaign = CampaignRequest { name: "q-election".into(), lease, value: Vec::new() };

@@ -103,7 +103,8 @@ async fn flag_parsing_matches_etcd() {
 #[tokio::test]
 async fn config_file_overrides_flags() {
     let mut server = Server::new("http", "--name flag --config-file etcd.yml --enable-admin-api");
-    let (client, peer) = (&server.address, free_address());
+    let client = &server.address;
+    let peer = free_address();
     let text = format!(
         "\u{feff}# A comment\r\nname: 'file'\r\ndata-dir:\r\nlisten-client-urls: http://{client}\r\nlisten-peer-urls: http://{peer}\r\n\
         quota-backend-bytes: 2e6\r\nexperimental-watch-progress-notify-interval: 5000000000\r\nproxy: 'off'\r\n\

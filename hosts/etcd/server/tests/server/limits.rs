@@ -132,7 +132,8 @@ async fn backpressure_is_per_connection() {
 #[tokio::test]
 async fn large_revoke_is_one_revision() {
     let server = Server::start("").await;
-    let (client, id) = (&server.client, server.client.grant(86_400).await.unwrap());
+    let client = &server.client;
+    let id = server.client.grant(86_400).await.unwrap();
     let put = |key: u32| {
         Request::RequestPut(PutRequest {
             key: format!("k{key}").into(),

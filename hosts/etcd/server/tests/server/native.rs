@@ -24,7 +24,8 @@ async fn items_count_towards_the_quota() {
     ))
     .await;
     let leases = connect([&address]).await.unwrap();
-    let (id, item) = (leases.grant(None, DAY).await.unwrap().id, |byte| [vec![byte; 400_000]]);
+    let id = leases.grant(None, DAY).await.unwrap().id;
+    let item = |byte| [vec![byte; 400_000]];
     for byte in [1, 2, 2] {
         leases.attach(id, item(byte)).await.unwrap();
     }
@@ -65,7 +66,8 @@ async fn lock_holds_with_room_for_one_item() {
     let leases = leases.on_rejection(move |cause| drop(sender.send(cause)));
     let session = Session::new(&leases, DAY).await.unwrap();
     // Leaves about 1,600 bytes, and an item of this name takes 1,200.
-    let (filler, name) = ([vec![1; 981_000]], [b'n'; 1_024]);
+    let filler = [vec![1; 981_000]];
+    let name = [b'n'; 1_024];
     timing::eventually("an attach", async || {
         leases.attach(session.lease(), filler.clone()).await.ok()
     })
@@ -126,7 +128,8 @@ struct Ledger {
 async fn two_hundred_runtimes_share_a_mutex() {
     let ttl =
         std::env::var("NATIVE_TTL").map_or(DAY, |seconds| Ttl::from_secs(seconds.parse().unwrap()));
-    let (peers, addresses) = ([(); 3].map(|()| free_address()), [(); 3].map(|()| free_address()));
+    let peers = [(); 3].map(|()| free_address());
+    let addresses = [(); 3].map(|()| free_address());
     let cluster =
         Vec::from_iter((1..).zip(&peers).map(|(name, peer)| format!("{name}=http://{peer}")))
             .join(",");
@@ -140,9 +143,11 @@ async fn two_hundred_runtimes_share_a_mutex() {
         server.ready().await;
     }
 
-    let (ledger, mut clients) = (Arc::<Ledger>::default(), Vec::new());
+    let ledger = Arc::<Ledger>::default();
+    let mut clients = Vec::new();
     for _ in 0..200 {
-        let (ledger, addresses) = (ledger.clone(), addresses.clone());
+        let ledger = ledger.clone();
+        let addresses = addresses.clone();
         let contend = async move || {
             let leases =
                 timing::eventually("a connection", async || connect(&addresses).await.ok()).await;

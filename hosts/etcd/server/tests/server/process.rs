@@ -75,8 +75,8 @@ impl Server {
     pub(crate) fn new(scheme: &str, arguments: &str) -> Self {
         let address = free_address();
         let arguments = format!("--listen-client-urls {scheme}://{address} {arguments}");
-        let (client, directory) =
-            (Client::new(&format!("http://{address}")), tempfile::tempdir().unwrap());
+        let client = Client::new(&format!("http://{address}"));
+        let directory = tempfile::tempdir().unwrap();
         let arguments = arguments.split_whitespace().map(Into::into).collect();
         let (variables, log) = Default::default();
         Self { address, client, arguments, directory, variables, log, child: None, ready: None }
@@ -93,8 +93,8 @@ impl Server {
             .stderr(Stdio::piped())
             .spawn()
             .unwrap();
-        let (mut lines, (sender, ready)) =
-            (BufReader::new(child.stderr.take().unwrap()).lines(), oneshot::channel());
+        let mut lines = BufReader::new(child.stderr.take().unwrap()).lines();
+        let (sender, ready) = oneshot::channel();
         self.log = Arc::default();
         let log = self.log.clone();
         tokio::spawn(async move {
@@ -105,8 +105,9 @@ impl Server {
                 sender.take_if(|_| line.contains("ready to serve")).map(|sender| sender.send(()));
             }
         });
-        (self.child, self.ready, self.client) =
-            (Some(child), Some(ready), Client::new(&format!("http://{}", self.address)));
+        self.child = Some(child);
+        self.ready = Some(ready);
+        self.client = Client::new(&format!("http://{}", self.address));
         self
     }
 

@@ -137,7 +137,8 @@ async fn lock_skips_cancelled_waiter() {
     let server = Server::start("").await;
     let mut waiters = Vec::new();
     for queued in 1..=3 {
-        let (client, request) = (server.client.clone(), LockRequest { name: "l".into(), lease: 0 });
+        let client = server.client.clone();
+        let request = LockRequest { name: "l".into(), lease: 0 };
         waiters.push(tokio::spawn(async move {
             client.call::<_, LockResponse>("v3lockpb.Lock/Lock", request).await
         }));

@@ -83,8 +83,10 @@ async fn journal_lost_while_running() {
 
 #[tokio::test]
 async fn idle_member_checkpoints() {
-    let (server, mut copy) = (only_member().await, member(1, &[free_address()], ""));
-    let (index, store) = (server.client.status().await.raft_index, file(&copy, STORE));
+    let server = only_member().await;
+    let mut copy = member(1, &[free_address()], "");
+    let index = server.client.status().await.raft_index;
+    let store = file(&copy, STORE);
     // The copy is what a crash would leave, without the journal.
     eventually(async || {
         server.send("STOP").await;
@@ -105,7 +107,8 @@ async fn backup_without_leader() {
     for server in &mut servers {
         server.signal("KILL").await;
     }
-    let (survivor, admin) = (servers[0].spawn(), admin(&peers[0]));
+    let survivor = servers[0].spawn();
+    let admin = admin(&peers[0]);
     eventually(async || admin.status().await.is_ok()).await;
     let backup = admin.backup(file(survivor, "backup")).await;
     survivor.signal("KILL").await;
@@ -113,7 +116,8 @@ async fn backup_without_leader() {
     if let Err(error) = backup {
         assert!(error.to_string().contains("--force-new-cluster"), "{error}");
     } else {
-        let (backup, store) = (file(survivor, "backup"), file(survivor, STORE));
+        let backup = file(survivor, "backup");
+        let store = file(survivor, STORE);
         fs::remove_file(&store).unwrap();
         lessor_raft::restore(backup, store, LogIndex(0), |store| store).unwrap();
     }
@@ -201,7 +205,8 @@ async fn restored_member_starts_last() {
     for other in &mut others {
         other.spawn().logged("waiting for one").await;
     }
-    let (mut restored, admin) = (member(1, &peers[..1], ""), admin(&peers[0]));
+    let mut restored = member(1, &peers[..1], "");
+    let admin = admin(&peers[0]);
     lessor_raft::restore(file(&old, STORE), file(&restored, STORE), LogIndex(0), |store| store)
         .unwrap();
     restored.spawn().ready().await;

@@ -106,7 +106,8 @@ pub(crate) fn unpack(fixture: &str, to: &Path) {
 /// The changes from the compaction up to a revision. A deletion has version 0.
 fn history(last: i64) -> Vec<KeyValue> {
     let change = |mod_revision, key: &[u8], value: &[u8], create_revision, version, lease| {
-        let (key, value) = (key.to_vec(), value.to_vec());
+        let key = key.to_vec();
+        let value = value.to_vec();
         KeyValue { key, create_revision, mod_revision, version, value, lease }
     };
     let all = [
@@ -140,7 +141,8 @@ async fn assert_history(client: &Client, last: i64) {
         start_revision: 3,
         ..<_>::default()
     };
-    let ((_requests, mut responses), mut changes) = (watch(client, all).await.unwrap(), Vec::new());
+    let (_requests, mut responses) = watch(client, all).await.unwrap();
+    let mut changes = Vec::new();
     while changes.last().is_none_or(|change: &KeyValue| change.mod_revision < last) {
         changes.extend(next(&mut responses).await.events.into_iter().filter_map(|event| event.kv));
     }

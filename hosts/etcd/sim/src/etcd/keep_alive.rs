@@ -43,7 +43,8 @@ async fn renew(
     server: Server,
     request: LeaseKeepAliveRequest,
 ) -> Result<LeaseKeepAliveResponse, Status> {
-    let (etcd, hang) = (&connection.etcd, connection.etcd.machine.disk_hang());
+    let etcd = &connection.etcd;
+    let hang = connection.etcd.machine.disk_hang();
     if !hang.is_zero() && etcd.believes_it_leads.load(Ordering::Relaxed) {
         connection.note("a leader whose fsync hangs holds a renew for 7 s, and then fails it");
         tokio::time::sleep(hang.min(REQUEST_TIMEOUT)).await;

@@ -87,7 +87,8 @@ impl Etcd {
             {
                 self.new_leader.notify_waiters();
             }
-            let (leads, hang) = (status.leader == Some(status.member), self.machine.disk_hang());
+            let leads = status.leader == Some(status.member);
+            let hang = self.machine.disk_hang();
             if leads || hang.is_zero() {
                 self.believes_it_leads.store(leads, Ordering::Relaxed);
             }

@@ -90,8 +90,8 @@ async fn relay(client: DuplexStream, server: DuplexStream) -> io::Result<Verdict
     from_client.read_exact(&mut first).await?;
     to_server.write_all(&first).await?;
     if first != PREFACE {
-        let (mut client, mut server) =
-            (from_client.unsplit(to_client), from_server.unsplit(to_server));
+        let mut client = from_client.unsplit(to_client);
+        let mut server = from_server.unsplit(to_server);
         return tokio::io::copy_bidirectional(&mut client, &mut server)
             .await
             .map(|_| Verdict::Closed);

@@ -20,8 +20,8 @@ where
     Q: Message + 'static,
     R: Message + Default + 'static,
 {
-    let (mut grpc, path) =
-        (Grpc::new(channel.clone()), format!("/etcdserverpb.{method}").parse().unwrap());
+    let mut grpc = Grpc::new(channel.clone());
+    let path = format!("/etcdserverpb.{method}").parse().unwrap();
     let call = grpc.unary(tonic::Request::new(request), path, tonic_prost::ProstCodec::default());
     Ok(timeout(2 * SECOND, call).await.map_err(|_| Status::deadline_exceeded(""))??.into_inner())
 }
@@ -48,10 +48,8 @@ fn reads_see_acknowledged_writes() {
                     call::<_, PutResponse>(&channel, "KV/Put", put).await?.header.unwrap().revision;
                 client.state(|state| state.written = state.written.max(revision));
                 sleep(SECOND).await;
-                let (least, get) = (
-                    client.state(|it| it.written),
-                    RangeRequest { key: "k".into(), ..Default::default() },
-                );
+                let least = client.state(|it| it.written);
+                let get = RangeRequest { key: "k".into(), ..Default::default() };
                 let read: RangeResponse = call(&channel, "KV/Range", get).await?;
                 let list: MemberListResponse =
                     call(&channel, "Cluster/MemberList", MemberListRequest::default()).await?;

@@ -54,7 +54,8 @@ impl Client {
     }
 
     pub(crate) fn call(&self, call: Call) -> impl Future<Output = Result<Reply, RpcError>> + use<> {
-        let (queue, connect_error) = (self.queue.clone(), self.connect_error.clone());
+        let queue = self.queue.clone();
+        let connect_error = self.connect_error.clone();
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         async move {
             let (sender, reply) = oneshot::channel();

@@ -44,8 +44,8 @@ pub(in crate::transport) async fn serve(
         Some((Call::decode(&reader.next().await.ok()?)?, reader))
     }));
     let dispatch_loop = async {
-        let (mut running, mut cancels) =
-            (FuturesUnordered::new(), BTreeMap::<u64, AbortHandle>::new());
+        let mut running = FuturesUnordered::new();
+        let mut cancels = BTreeMap::<u64, AbortHandle>::new();
         loop {
             tokio::select! {
                 biased;

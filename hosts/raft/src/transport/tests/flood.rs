@@ -119,7 +119,8 @@ async fn a_flood_evicts_no_established_connection_of_another_class() {
 async fn silent_connections_do_not_evict_a_started_handshake() {
     let network = Network::default();
     let _leader = network.start(1, "a", &[]).await;
-    let (mut admin, hello) = (network.open("a"), framed(&Hello::of_admin(5, GROUP, LEADER)));
+    let mut admin = network.open("a");
+    let hello = framed(&Hello::of_admin(5, GROUP, LEADER));
     admin.write_all(&hello[..1]).await.unwrap();
     let _streams = flood(&network, &[]).await;
     sleep(LATENCY).await;

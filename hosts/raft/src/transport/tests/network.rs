@@ -115,7 +115,8 @@ impl Platform for Network {
             if backlog.is_none_or(|backlog| backlog.send(Ok(Box::new(far))).is_err()) {
                 return Err(io::ErrorKind::ConnectionRefused.into());
             }
-            let (inner, outer) = (tokio::io::split(inner), tokio::io::split(outer));
+            let inner = tokio::io::split(inner);
+            let outer = tokio::io::split(outer);
             for (from, to) in [(inner.0, outer.1), (outer.0, inner.1)] {
                 tokio::spawn(self.clone().relay(state.dialled.len(), from, to));
             }

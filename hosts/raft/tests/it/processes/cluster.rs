@@ -50,8 +50,10 @@ pub(super) fn current() -> PathBuf {
 impl Cluster {
     /// Members 1 to 3, of which 1 leads.
     pub(super) async fn start(program: PathBuf, faulty_disk: bool) -> Self {
-        let (network, directory) = (Arc::<Network>::default(), tempfile::tempdir().unwrap());
-        let (listens, mut members) = ([(); 3].map(|()| free_address()), Vec::new());
+        let network = Arc::<Network>::default();
+        let directory = tempfile::tempdir().unwrap();
+        let listens = [(); 3].map(|()| free_address());
+        let mut members = Vec::new();
         for (id, listen) in (1..).zip(&listens) {
             members.push((MemberId(id), network.proxy(id, listen.clone()).await));
         }
@@ -92,7 +94,8 @@ impl Cluster {
             .running()
             .into_iter()
             .flat_map(|id| self.spec(id).members.into_iter().filter(move |(of, _)| of.0 == id));
-        let (store, members) = (self.directory.path().join(id.to_string()), members.collect());
+        let store = self.directory.path().join(id.to_string());
+        let members = members.collect();
         self.launch_at_new_address(Spec { id, store, members, joins: true, ..newest }).await;
         id
     }
@@ -177,7 +180,8 @@ impl Cluster {
     /// Tries one member after another until one serves or refuses.
     pub(super) async fn submit(&self, request: &Request) -> Outcome {
         let served = async {
-            let (mut id, mut try_timeout) = (self.serving.load(Relaxed), Duration::from_secs(1));
+            let mut id = self.serving.load(Relaxed);
+            let mut try_timeout = Duration::from_secs(1);
             loop {
                 match timeout(try_timeout, self.try_call(id, Op::Request(request.clone()))).await {
                     Ok(Some(outcome @ (Ok(_) | Err(RequestError::Refused(_))))) => {
@@ -267,7 +271,8 @@ impl Cluster {
         {
             let _ = self.submit(&Request::Revoke { id: lease.record.id }).await;
         }
-        let (members, mut states) = (self.running(), Vec::new());
+        let members = self.running();
+        let mut states = Vec::new();
         let end = self.status(self.leader().await).await.committed;
         for id in &members {
             eventually("catching up", async || {
@@ -310,7 +315,8 @@ impl Process {
             .kill_on_drop(true)
             .spawn()
             .unwrap();
-        let (mut input, output) = (child.stdin.take().unwrap(), child.stdout.take().unwrap());
+        let mut input = child.stdin.take().unwrap();
+        let output = child.stdout.take().unwrap();
         let (calls, mut queued) = mpsc::unbounded_channel::<(Op, oneshot::Sender<Value>)>();
         let callers = Arc::new(Mutex::new(BTreeMap::new()));
         let while_running = Arc::downgrade(&callers);

@@ -74,7 +74,9 @@ static GUARDS: Mutex<Option<JoinSet<String>>> = Mutex::new(None);
 pub(crate) async fn run() {
     let Some(spec) = SPEC.clone() else { return };
     let mut config = Config::new(MemberId(spec.id), spec.store, spec.members);
-    (config.listen, config.joins, config.store) = (Some(spec.listen), spec.joins, prepare);
+    config.listen = Some(spec.listen);
+    config.joins = spec.joins;
+    config.store = prepare;
     #[cfg(not(released))]
     if spec.faulty_disk {
         config.wrap_journal = Some(|storage| Box::new(SlowDisk(storage)));
@@ -166,7 +168,8 @@ async fn repeat(
     request: impl Fn(u64) -> Request + Clone + Send + 'static,
 ) -> u64 {
     let client = |first| {
-        let (leases, request) = (leases.clone(), request.clone());
+        let leases = leases.clone();
+        let request = request.clone();
         async move {
             let mut refusals = 0;
             for number in (first..count).step_by(clients.try_into().unwrap()) {

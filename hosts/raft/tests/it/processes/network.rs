@@ -41,7 +41,8 @@ impl Network {
     /// Returns the address of a new proxy for a member.
     pub(super) async fn proxy(self: &Arc<Self>, member: u64, target: String) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (address, network) = (listener.local_addr().unwrap().to_string(), self.clone());
+        let address = listener.local_addr().unwrap().to_string();
+        let network = self.clone();
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 tokio::spawn(network.clone().relay(stream, member, target.clone()));
@@ -76,7 +77,8 @@ impl Network {
         let callee = TcpStream::connect(target).await?;
         caller.set_nodelay(true)?;
         callee.set_nodelay(true)?;
-        let (caller, callee) = (caller.into_split(), callee.into_split());
+        let caller = caller.into_split();
+        let callee = callee.into_split();
         tokio::select! {
             biased;
             ended = self.pump(callee.0, caller.1, to, from) => ended,

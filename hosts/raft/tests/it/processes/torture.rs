@@ -64,7 +64,8 @@ async fn guarantees_hold_under_random_faults() {
     let workload = Workload::start(&cluster);
     recover(&cluster, &cluster.running()).await;
     for round in 0..rounds {
-        let (fault, mut members) = (FAULTS[below(FAULTS.len())], cluster.running());
+        let fault = FAULTS[below(FAULTS.len())];
+        let mut members = cluster.running();
         members.rotate_left(below(3));
         let span = if below(5) == 0 {
             GUARD_TTL

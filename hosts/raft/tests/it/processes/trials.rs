@@ -66,13 +66,16 @@ async fn leader_steps_down_on_hung_fsync() {
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_fsync_keeps_renews_and_leader() {
     let cluster = guarded(true).await;
-    let (renew, term) = (renewal(&cluster).await, cluster.status(1).await.term);
+    let renew = renewal(&cluster).await;
+    let term = cluster.status(1).await.term;
     cluster.run(1, Op::Load(100)).await;
     for (members, millis) in [(&[2, 3][..], 1_200), (&[1, 2, 3], 1_200), (&[1, 2, 3], u64::MAX)] {
         for id in members {
             cluster.run(*id, Op::Fsync(millis)).await;
         }
-        let (count, mut failed, mut slowest) = (size(50, 200), 0, Duration::ZERO);
+        let count = size(50, 200);
+        let mut failed = 0;
+        let mut slowest = Duration::ZERO;
         for _ in 0..count {
             let start = Instant::now();
             failed += u32::from(cluster.request(2, renew.clone()).await.is_err());
@@ -100,11 +103,13 @@ async fn catch_up_over_slow_link() {
     let cluster = guarded(false).await;
     cluster.run(2, Op::Guard(size(200, 3_300))).await;
     cluster.kill(3).await;
-    let (count, size) = (3_000, 10_000);
+    let count = 3_000;
+    let size = 10_000;
     assert_eq!(cluster.run(1, Op::Put { count, size, keys: count }).await, 0);
     cluster.network.set(3, Link::Slow(10 << 20));
     cluster.network.take_received(3);
-    let (before, start) = (memory(&cluster), Instant::now());
+    let before = memory(&cluster);
+    let start = Instant::now();
     cluster.launch(3);
     cluster.settle().await;
     let sent = cluster.network.take_received(3);
@@ -136,10 +141,12 @@ async fn join_under_load_with_one_snapshot() {
 #[tokio::test(flavor = "multi_thread")]
 async fn host_data_streams_to_joiner() {
     let cluster = guarded(false).await;
-    let (count, size) = (size(260, 3_230), 65_000);
+    let count = size(260, 3_230);
+    let size = 65_000;
     assert_eq!(cluster.run(1, Op::Put { count, size, keys: count }).await, 0);
     let joiner = cluster.launch_joiner().await;
-    let (before, start) = ((memory(&cluster), files(&cluster)), Instant::now());
+    let before = (memory(&cluster), files(&cluster));
+    let start = Instant::now();
     cluster.change(Op::Add(joiner)).await;
     cluster.settle().await;
     println!(
@@ -182,7 +189,8 @@ async fn stateless_learner_does_not_vote() {
 #[tokio::test(flavor = "multi_thread")]
 async fn graceful_stop_transfers_leadership() {
     let cluster = guarded(true).await;
-    let (renew, term) = (renewal(&cluster).await, cluster.status(1).await.term);
+    let renew = renewal(&cluster).await;
+    let term = cluster.status(1).await.term;
     // Keeps it in its shutdown for a while.
     cluster.run(1, Op::Fsync(100)).await;
     let start = Instant::now();
@@ -209,7 +217,8 @@ async fn demote_waits_for_successor() {
     let cluster = Cluster::start(released(), false).await;
     let mut slowest = Duration::ZERO;
     for _ in 0..size(4, 24) {
-        let (leader, start) = (cluster.leader().await, Instant::now());
+        let leader = cluster.leader().await;
+        let start = Instant::now();
         let demoted = cluster.request(leader, Request::Demote).await;
         slowest = slowest.max(start.elapsed());
         let successor = cluster.status(leader).await.leader.filter(|it| it.0 != leader);
@@ -232,7 +241,8 @@ async fn demote_waits_for_successor() {
 async fn leader_change_releases_forwarded_call() {
     let cluster = guarded(false).await;
     cluster.network.set(1, Link::BlackHole);
-    let (start, call) = (Instant::now(), cluster.try_call::<Outcome>(2, Op::Request(GRANT)));
+    let start = Instant::now();
+    let call = cluster.try_call::<Outcome>(2, Op::Request(GRANT));
     let call = tokio::spawn(async move { (call.await, start.elapsed()) });
     eventually("a successor", async || {
         cluster.status(2).await.leader.filter(|leader| leader.0 != 1)
@@ -291,7 +301,8 @@ async fn overwrites_do_not_grow_store() {
 #[tokio::test(flavor = "multi_thread")]
 async fn oversized_request_is_not_proposed() {
     let cluster = guarded(false).await;
-    let (before, start) = (memory(&cluster), Instant::now());
+    let before = memory(&cluster);
+    let start = Instant::now();
     assert_eq!(cluster.run(2, Op::Put { count: 1, size: 64 << 20, keys: 1 }).await, 1);
     println!(
         "built and refused in {:?}, MiB resident {before:?} -> {:?}",
@@ -307,7 +318,8 @@ async fn oversized_request_is_not_proposed() {
 #[tokio::test(flavor = "multi_thread")]
 async fn concurrent_renew_and_grant_at_follower() {
     let cluster = Cluster::start(released(), false).await;
-    let (renew, start) = (renewal(&cluster).await, Instant::now());
+    let renew = renewal(&cluster).await;
+    let start = Instant::now();
     for _ in 0..50 {
         let outcomes =
             tokio::join!(biased; cluster.request(2, renew.clone()), cluster.request(2, GRANT));

@@ -20,7 +20,8 @@ pub(super) struct Workload {
 
 impl Workload {
     pub(super) fn start(cluster: &Arc<Cluster>) -> Self {
-        let (ledger, mut clients) = (Arc::new(Ledger::default()), JoinSet::new());
+        let ledger = Arc::new(Ledger::default());
+        let mut clients = JoinSet::new();
         for number in 0..4 {
             clients.spawn(keep_sessions(cluster.clone(), ledger.clone(), number));
             clients.spawn(contend_for_lock(cluster.clone(), ledger.clone(), number));
@@ -76,7 +77,8 @@ impl Ledger {
 
     /// Records that a client holds the lock from now to `until`, by the claim at `index`.
     fn record_acquire(&self, until: Instant, index: LogIndex) {
-        let (now, mut holder) = (Instant::now(), self.holder.lock().unwrap());
+        let now = Instant::now();
+        let mut holder = self.holder.lock().unwrap();
         if now >= until {
             return;
         }
@@ -102,8 +104,10 @@ impl Ledger {
 
     fn summary(&self) -> String {
         let granted = self.long.lock().unwrap().len();
-        let (renewed, turns) = (&self.renewed, &self.turns);
-        let (renewed, turns) = (renewed.load(Ordering::Relaxed), turns.load(Ordering::Relaxed));
+        let renewed = &self.renewed;
+        let turns = &self.turns;
+        let renewed = renewed.load(Ordering::Relaxed);
+        let turns = turns.load(Ordering::Relaxed);
         format!("{granted} grants, {renewed} renews, {turns} turns with the lock")
     }
 }

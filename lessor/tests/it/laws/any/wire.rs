@@ -36,7 +36,8 @@ impl Draw for Effect {
             1: Self::Host(_) => Self::Host(Box::new(any(g))),
             1: Self::Checkpoint(_) => Self::Checkpoint(few(g)),
             1: Self::Renewed { .. } => {
-                let (ttl, error) = (any(g), any(g));
+                let ttl = any(g);
+                let error = any(g);
                 let result = if bool::arbitrary(g) { Ok(ttl) } else { Err(error) };
                 Self::Renewed { ticket: any(g), result }
             },
@@ -154,7 +155,8 @@ impl Draw for Output {
             1: Self::Resign => Self::Resign,
             1: Self::Commit(_) => Self::Commit(any(g)),
             2: Self::Answer { .. } => {
-                let (response, error) = (any(g), any(g));
+                let response = any(g);
+                let error = any(g);
                 let answer = if bool::arbitrary(g) { Ok(response) } else { Err(error) };
                 Self::Answer { ticket: any(g), answer }
             },

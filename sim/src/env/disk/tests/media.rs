@@ -114,7 +114,8 @@ fn remount_after_failed_fsync() {
 
 #[test]
 fn bit_flip_detected_or_harmless() {
-    let (mut refused, mut unharmed) = (0, 0);
+    let mut refused = 0;
+    let mut unharmed = 0;
     for seed in 0..150 {
         let disk = filled(12);
         let before = open(&disk).and_then(|mut s| s.load()).expect("it is fine");

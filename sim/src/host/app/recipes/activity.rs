@@ -23,10 +23,8 @@ pub(super) struct Activity<'a> {
 
 impl Worker {
     pub(super) fn begin(&self, method: Method, session: Option<&Session>) -> Activity<'_> {
-        let (id, lease) = (
-            self.process.shared.world().clients.built_in().next_call(),
-            session.map(Session::lease),
-        );
+        let id = self.process.shared.world().clients.built_in().next_call();
+        let lease = session.map(Session::lease);
         self.process.announce(&RecipeEvent::Began(id, &Call { method, lease }));
         let scope = Arc::new(CallScope { id, lease, polls: Semaphore::new(0) });
         Activity { worker: self, scope, began: self.handle.executor().now() }

@@ -45,7 +45,8 @@ async fn main(Client { process, handle, .. }: Client<()>) -> Result<(), ClientEr
             None => process.has_work.notified().await,
             Some(recipe) if recipe.op == Op::Stop => break,
             Some(recipe) => {
-                let (worker, running) = (worker.clone(), running.clone());
+                let worker = worker.clone();
+                let running = running.clone();
                 process.spawn_local(async move {
                     // The call that failed has reported it.
                     let _ = worker.run(&recipe).await;

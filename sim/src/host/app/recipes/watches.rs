@@ -68,7 +68,8 @@ impl Worker {
     }
 
     pub(super) async fn watch(&self, recipe: &Recipe) -> Result<(), Interrupted> {
-        let (key, is_prefix) = (Item::from(recipe.name()), recipe.op == Op::WatchPrefix);
+        let key = Item::from(recipe.name());
+        let is_prefix = recipe.op == Op::WatchPrefix;
         let call = self.begin(Method::Watch { key: key.clone(), is_prefix }, None);
         let open = self.retry(async || {
             let key = key.clone();
@@ -103,7 +104,8 @@ impl Worker {
         let session = self.session().await?;
         // The attach changes nothing if the session already holds the item, but then the detach does.
         let change = async {
-            let (handle, lease) = (&self.handle, session.lease());
+            let handle = &self.handle;
+            let lease = session.lease();
             let index = self.retry(async || handle.attach(lease, [sentinel.clone()]).await).await?;
             self.retry(async || handle.detach(lease, [sentinel.clone()]).await).await?;
             Ok::<_, Error>(index)

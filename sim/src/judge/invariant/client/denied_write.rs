@@ -169,7 +169,8 @@ mod tests {
         }
         let entry = &entry(1, granted(7, 1_000));
         let applied = &run.state.apply(entry);
-        let (began, answer) = (Duration::ZERO, &Err(error));
+        let began = Duration::ZERO;
+        let answer = &Err(error);
         let mut facts = [
             Fact::Answered { request, began, sent: began, answer },
             Fact::Agreed { entry, applied },

@@ -391,7 +391,8 @@ mod tests {
         history.at(acknowledged);
         let answer = Ok(renewed(10_000));
         history.holds(Fact::Decided { ticket, answer: &answer });
-        let (speaks_of, durable) = (LogIndex(0), LogIndex(0));
+        let speaks_of = LogIndex(0);
+        let durable = LogIndex(0);
         history.holds(Fact::Told { ticket, asked: true, speaks_of, durable });
     }
 
@@ -487,7 +488,8 @@ mod tests {
             history.holds(Fact::Guard { lease: lease(7), news: GuardNews::Looks });
             let came = Fact::Came { ticket: Ticket(ticket), request: &renew(7) };
             assert_eq!(history.check(came).err().map(|broken| broken.property), verdict);
-            let (ticket, answer) = (Ticket(2), Err(RequestError::Refused(Error::LeaseNotFound)));
+            let ticket = Ticket(2);
+            let answer = Err(RequestError::Refused(Error::LeaseNotFound));
             history.holds(Fact::Decided { ticket, answer: &answer });
             let durable = LogIndex(0);
             history.holds(Fact::Told { ticket, asked: true, speaks_of: durable, durable });
@@ -614,7 +616,8 @@ mod tests {
             history.holds(Fact::Came { ticket: Ticket(2), request: &renew(7) });
             let answer = Err(RequestError::NotPrimary { leader: Some(MemberId(2)) });
             history.holds(Fact::Decided { ticket: Ticket(2), answer: &answer });
-            let (speaks_of, durable) = (LogIndex(0), LogIndex(0));
+            let speaks_of = LogIndex(0);
+            let durable = LogIndex(0);
             history.holds(Fact::Told { ticket: Ticket(2), asked: true, speaks_of, durable });
             history.at(8_400);
             history.holds(Fact::BroughtBack { request: &renew(7), answer: &Ok(renewed(10_000)) });

@@ -82,7 +82,8 @@ impl Invariant for Linearizability {
 
 impl Linearizability {
     fn agreed(&mut self, scene: &Scene<'_>, command: Option<&Command>, applied: &Applied) {
-        let (at, state) = (scene.state.applied, scene.state);
+        let at = scene.state.applied;
+        let state = scene.state;
         let changed = |item: &Item| self.holders.get(item)?.last()?.1;
         // A lease changes with its items.
         let from: BTreeSet<LeaseId> = applied.items.iter().filter_map(changed).collect();
@@ -380,7 +381,8 @@ mod tests {
         let mut history = History::<Linearizability>::default();
         history.log(1, granted(7, 10_000));
         let grant = Request::Grant { id: Some(lease(7)), ttl: Ttl::from_secs(10) };
-        let (ttl, index) = (Ttl::from_secs(10), LogIndex(1));
+        let ttl = Ttl::from_secs(10);
+        let index = LogIndex(1);
         let ok = Ok(Response::Granted { id: lease(7), ttl, index });
         assert_eq!(check_response(&mut history, 0, &grant, &ok), Ok(Checked::Holds));
         let revoke = Request::Revoke { id: lease(7) };
@@ -437,7 +439,8 @@ mod tests {
         assert_eq!(check_response(&mut history, 1_000, &of, &held), Ok(Checked::Holds));
         let free = Ok(Response::LeaseOf(None));
         assert_eq!(check_response(&mut history, 2_000, &of, &free), Err(Property::S14));
-        let (listed, none) = (Ok(Response::Leases(one)), Ok(Response::Leases(Vec::new())));
+        let listed = Ok(Response::Leases(one));
+        let none = Ok(Response::Leases(Vec::new()));
         assert_eq!(check_response(&mut history, 2_000, &list, &listed), Ok(Checked::Holds));
         assert_eq!(check_response(&mut history, 2_000, &list, &none), Err(Property::S14));
     }

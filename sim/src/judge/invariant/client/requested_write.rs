@@ -94,7 +94,8 @@ mod tests {
 
     #[test]
     fn canary_write_sent_twice() {
-        let (mut checker, request) = (RequestedWrite::default(), &attach());
+        let mut checker = RequestedWrite::default();
+        let request = &attach();
         let events = [ClusterEvent::Called, ClusterEvent::Relayed, ClusterEvent::Relayed];
         let checks = events.map(|it| checker.on_cluster_event(Duration::ZERO, &it(request)));
         assert_eq!(checks.each_ref().map(fails::<RequestedWrite>), [false, false, true]);

@@ -74,7 +74,8 @@ impl Invariant for TtlGuarantee {
                     }
                     Some(Command::Checkpoint { checkpoints }) => {
                         for checkpoint in checkpoints {
-                            let (id, left) = (checkpoint.id, checkpoint.remaining);
+                            let id = checkpoint.id;
+                            let left = checkpoint.remaining;
                             if applied.leases.contains(&id) {
                                 self.check_checkpoint(scene, id, left, checks)?;
                             }
@@ -138,7 +139,8 @@ const ROUNDING: Duration = Duration::from_millis(1);
 
 /// The part of a TTL that survives the worst allowed drift of two clocks.
 pub(crate) fn guaranteed_part(ttl: Duration, bound_ppm: u32) -> Duration {
-    let (less, more) = (1_000_000 - u128::from(bound_ppm), 1_000_000 + u128::from(bound_ppm));
+    let less = 1_000_000 - u128::from(bound_ppm);
+    let more = 1_000_000 + u128::from(bound_ppm);
     let nanos = ttl.as_nanos().saturating_mul(less) / more;
     Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
 }
@@ -164,7 +166,8 @@ mod tests {
         let mut history = History::<TtlGuarantee>::default();
         history.log(1, granted(7, 10_000));
         history.at(5_100);
-        let (request, answer) = (renew(7), Ok(renewed(10_000)));
+        let request = renew(7);
+        let answer = Ok(renewed(10_000));
         let sent = Duration::from_secs(5);
         history.holds(answered(&request, sent, &answer));
         history
@@ -190,7 +193,8 @@ mod tests {
             let mut history = History::<TtlGuarantee>::default();
             history.bound_ppm = bound_ppm;
             history.log(1, granted(7, 10_000));
-            let (request, answer) = (renew(7), Ok(renewed(11_000)));
+            let request = renew(7);
+            let answer = Ok(renewed(11_000));
             let sent = Duration::ZERO;
             // The response is about another lease.
             history.holds(answered(&request, sent, &answer));
@@ -216,7 +220,8 @@ mod tests {
             history.clocks_hold = false;
             history.healed = Some(Duration::from_millis(healed));
             history.log(1, granted(7, 10_000));
-            let (request, answer) = (renew(7), Ok(renewed(10_000)));
+            let request = renew(7);
+            let answer = Ok(renewed(10_000));
             let sent = Duration::from_secs(5);
             history.holds(answered(&request, sent, &answer));
             history.at(14_999);
@@ -240,7 +245,8 @@ mod tests {
         let mut history = History::<TtlGuarantee>::default();
         history.log(1, granted(7, 10_000));
         history.log(2, checkpointed(7, 5_000));
-        let (request, answer) = (renew(7), Ok(renewed(10_000)));
+        let request = renew(7);
+        let answer = Ok(renewed(10_000));
         let sent = Duration::ZERO;
         let acknowledged = answered(&request, sent, &answer);
         assert_eq!(
@@ -265,7 +271,8 @@ mod tests {
         history.log(2, revoked(7));
         history.holds(answered(&request, Duration::ZERO, &Ok(Response::Done)));
         history.log(3, granted(7, 60_000));
-        let (request, sent) = (renew(7), Duration::from_secs(6));
+        let request = renew(7);
+        let sent = Duration::from_secs(6);
         let answer = Ok(renewed(60_000));
         history.holds(answered(&request, sent, &answer));
         history.at(30_000);
@@ -278,7 +285,8 @@ mod tests {
         history.log(1, granted(7, 10_000));
         history.at(12_000);
         history.log(2, revoked(7));
-        let (request, answer) = (renew(7), Ok(renewed(10_000)));
+        let request = renew(7);
+        let answer = Ok(renewed(10_000));
         let sent = Duration::from_secs(11);
         let acknowledged = answered(&request, sent, &answer);
         assert_eq!(history.check(acknowledged).map_err(|b| b.property), Err(Property::S2));

@@ -26,7 +26,8 @@ pub(crate) struct Administration {
 
 impl Administration {
     pub(crate) fn new(scenario: &Script) -> Self {
-        let (applies, is_fast) = (scenario.runs_raft_host(), is_fast_cluster(scenario));
+        let applies = scenario.runs_raft_host();
+        let is_fast = is_fast_cluster(scenario);
         let settling = Bounds::new(scenario).of(Promise::Settling);
         Self { applies, is_fast, settling, ..Self::default() }
     }
@@ -71,7 +72,8 @@ impl Administration {
         at: MemberId,
         sent: Duration,
     ) -> Option<Result<(), Option<GroupError>>> {
-        let (is_stable, leader) = (self.is_stable_since(sent), self.health.primary);
+        let is_stable = self.is_stable_since(sent);
+        let leader = self.health.primary;
         let refusal = match call {
             AdminCall::WrongGroup | AdminCall::WrongMember | AdminCall::WrongProtocol => None,
             _ if !is_stable || leader.is_none() => return None,

@@ -33,7 +33,8 @@ impl Gap {
             self.began = now;
         }
         self.began = self.began.max(health.quorum_since);
-        (self.primary, self.is_open) = (primary, primary.is_none());
+        self.primary = primary;
+        self.is_open = primary.is_none();
     }
 }
 

@@ -58,7 +58,8 @@ impl Checker for Resources {
 
     fn on_cluster_event(&mut self, _: Duration, event: &ClusterEvent<'_>) -> Check {
         if let ClusterEvent::Health(health) = event {
-            (self.max_log_bytes, self.is_mixed) = (health.max_log_bytes, health.is_mixed);
+            self.max_log_bytes = health.max_log_bytes;
+            self.is_mixed = health.is_mixed;
         }
         let ClusterEvent::Sample { stats, .. } = *event else { return Check::skip() };
         let message = message_bytes(self.max_log_bytes);

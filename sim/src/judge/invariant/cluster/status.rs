@@ -35,7 +35,8 @@ pub(crate) struct TruthfulStatus {
 
 impl TruthfulStatus {
     pub(crate) fn new(scenario: &Script) -> Self {
-        let (applies, is_fast) = (scenario.runs_raft_host(), is_fast_cluster(scenario));
+        let applies = scenario.runs_raft_host();
+        let is_fast = is_fast_cluster(scenario);
         Self { applies, is_fast, bounds: Bounds::new(scenario), ..Self::default() }
     }
 
@@ -48,7 +49,8 @@ impl TruthfulStatus {
         voter_count: usize,
     ) -> Option<&'static str> {
         let Status { leader, members, committed, applied, .. } = status;
-        let (leads, voters) = (*leader == Some(member), &self.health.quorum);
+        let leads = *leader == Some(member);
+        let voters = &self.health.quorum;
         let is_settled = self.is_fast && self.health.is_settled;
         let is_voter = voters.contains(&member);
         let silence = self.bounds.of(Promise::FailureDetection);

@@ -90,8 +90,8 @@ fn canary_failed_leader_not_replaced() {
 
 #[test]
 fn canary_later_gap_too_long() {
-    let (mut run, leaderless) =
-        (Run::new(Availability::new), Health { primary: None, ..healthy() });
+    let mut run = Run::new(Availability::new);
+    let leaderless = Health { primary: None, ..healthy() };
     assert!(!run.health(20, &leaderless) && !run.health(23, &healthy()));
     assert!(!run.health(30, &leaderless) && !run.health(33, &leaderless));
     assert!(run.health(34, &leaderless));
@@ -100,8 +100,9 @@ fn canary_later_gap_too_long() {
 #[test]
 fn canary_healthy_majority_fails_renew() {
     for (secs, primary, is_owed) in [(3, ONE, false), (5, ONE, true), (5, TWO, false)] {
-        let (request, sent, answer) =
-            (&renew(7), Duration::from_secs(secs), &Err(RequestError::Unknown));
+        let request = &renew(7);
+        let sent = Duration::from_secs(secs);
+        let answer = &Err(RequestError::Unknown);
         let answered = Kind::Answered {
             call: 1,
             by: Asker::Expectation,
@@ -175,7 +176,8 @@ fn canary_needless_second_snapshot() {
 
 #[test]
 fn earlier_leader_snapshot_is_ignored() {
-    let (mut run, barrier) = (Run::new(catch_up::CatchUp::new), LogIndex(1));
+    let mut run = Run::new(catch_up::CatchUp::new);
+    let barrier = LogIndex(1);
     let elected = Note::Elected { leader: ONE, term: Term(2), barrier, in_flight: 0, survived: 0 };
     run.event(7, Kind::Log(&elected));
     for index in [barrier, barrier.next()] {
@@ -193,7 +195,8 @@ fn canary_forward_waits_for_old_leader() {
 
 #[test]
 fn canary_resource_exceeds_bound() {
-    let (mut run, none) = (Run::new(resources::Resources::new), Stats::default());
+    let mut run = Run::new(resources::Resources::new);
+    let none = Stats::default();
     run.health(7, &Health { max_log_bytes: 1 << 20, ..healthy() });
     let mut sample = |stats| run.sample(7, stats, &status());
     assert!(!sample(Stats {
@@ -224,8 +227,8 @@ fn canary_restore_repeats_fencing_tokens() {
     let mut run = Run::new(backup::Backup::new);
     run.event(7, Kind::Committed(&entry(5, granted(7, 1_000))));
     for (applied, persisted, is_wrong) in [(6, 0, false), (4, 0, true), (6, 1, true)] {
-        let (stored, expected) =
-            (&Stored { applied: LogIndex(applied), ..Stored::default() }, &State::default());
+        let stored = &Stored { applied: LogIndex(applied), ..Stored::default() };
+        let expected = &State::default();
         assert_eq!(
             run.cluster(
                 8,
@@ -264,7 +267,8 @@ fn canary_wrong_status() {
 #[test]
 fn canary_down_member_reported_responsive() {
     let mut run = Run::new(TruthfulStatus::new);
-    let (now, kind) = (Duration::from_secs(7), Kind::Down { all: false });
+    let now = Duration::from_secs(7);
+    let kind = Kind::Down { all: false };
     let _ = run.0.on_event(&Event { now, member: Some(TWO), clock: Instant::ZERO, kind });
     run.health(7, &Health { quorum: vec![ONE, MemberId(3)], is_settled: false, ..healthy() });
     assert!(!run.sample(8, Stats::default(), &status()));
@@ -287,7 +291,8 @@ fn canary_invalid_admin_call_succeeds() {
         (AdminCall::WrongGroup, TWO, None),
     ];
     for (call, at, refusal) in refusals {
-        let (mut run, sent) = (Run::new(Administration::new), Duration::from_secs(7));
+        let mut run = Run::new(Administration::new);
+        let sent = Duration::from_secs(7);
         let returned = |result| ClusterEvent::AdminReturned { call, at, sent, result };
         assert!(!run.cluster(7, &returned(Err(refusal))) && run.cluster(7, &returned(Ok(()))));
         // During a fault, only a handshake has a certain result.
@@ -375,7 +380,8 @@ fn canary_detached_store_loses_entries() {
 fn canary_small_request_rejected_as_oversized() {
     for key in ["", "key"] {
         let request = &Request::Attach { id: lease(7), items: vec![key.into()] };
-        let (by, answer) = (Asker::Expectation, &Err(RequestError::Refused(Error::EmptyItem)));
+        let by = Asker::Expectation;
+        let answer = &Err(RequestError::Refused(Error::EmptyItem));
         let answered =
             Kind::Answered { call: 1, by, request, sent: Duration::ZERO, elsewhere: false, answer };
         assert_eq!(Run::new(resources::Resources::new).event(7, answered), !key.is_empty());

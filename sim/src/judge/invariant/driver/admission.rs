@@ -56,7 +56,8 @@ impl Invariant for Admission {
                     return checks.hold(&[Property::S9e]);
                 }
                 queue.admitted.insert(*ticket);
-                let (taken, permits) = (queue.admitted.len(), permits(scene));
+                let taken = queue.admitted.len();
+                let permits = permits(scene);
                 if scene.has_queue && taken > permits {
                     let what = format!("expected at most {permits} admitted requests, got {taken}");
                     return Err(Broken::new(Property::S9e, what).about(request.lease()));

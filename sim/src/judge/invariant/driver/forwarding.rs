@@ -44,8 +44,10 @@ mod tests {
     #[test]
     fn canary_request_not_forwarded() {
         let mut history = History::<Forwarding>::default();
-        let (request, leader) = (&renew(7), Some(MemberId(2)));
-        let (served, refused) = (&Ok(renewed(10_000)), &Err(RequestError::NotPrimary { leader }));
+        let request = &renew(7);
+        let leader = Some(MemberId(2));
+        let served = &Ok(renewed(10_000));
+        let refused = &Err(RequestError::NotPrimary { leader });
         let mut see = |taken, answer| {
             let fact = Fact::Forwards { request, taken, answer };
             history.check(fact).map_err(|broken| broken.property)

@@ -65,9 +65,11 @@ mod tests {
 
     #[test]
     fn success_needs_member_output() {
-        let (now, request, answer) = (Duration::ZERO, &Request::Demote, &Ok(Response::Done));
-        let (mut checker, output) =
-            (RoleChange::default(), Output::Answer { ticket: Ticket(1), answer: answer.clone() });
+        let now = Duration::ZERO;
+        let request = &Request::Demote;
+        let answer = &Ok(Response::Done);
+        let mut checker = RoleChange::default();
+        let output = Output::Answer { ticket: Ticket(1), answer: answer.clone() };
         let mut fails = |kind| {
             fails::<RoleChange>(&checker.on_event(&Event {
                 now,

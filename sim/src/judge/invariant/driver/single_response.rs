@@ -45,7 +45,8 @@ mod tests {
     #[test]
     fn canary_duplicate_response() {
         let mut history = History::<SingleResponse>::default();
-        let (ticket, durable) = (Ticket(1), LogIndex(0));
+        let ticket = Ticket(1);
+        let durable = LogIndex(0);
         let acknowledged = |asked| Fact::Told { ticket, asked, speaks_of: durable, durable };
         assert_eq!(history.check(acknowledged(true)), Ok(Checked::Holds));
         assert_eq!(history.check(acknowledged(false)).map_err(|b| b.property), Err(Property::S9));

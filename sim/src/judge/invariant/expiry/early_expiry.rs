@@ -76,7 +76,8 @@ mod tests {
     fn canary_renew_keeps_old_deadline() {
         let mut history = primary();
         history.at(5_000);
-        let (request, response) = (renew(7), renewed(10_000));
+        let request = renew(7);
+        let response = renewed(10_000);
         let asked = millis(5_000);
         history.holds(Fact::Served {
             request: &request,
@@ -116,7 +117,8 @@ mod tests {
         history.log(2, revoked(7));
         history.log(3, granted(7, 1_000));
         let request = Request::Grant { id: Some(lease(7)), ttl: Ttl::from_secs(38) };
-        let (ttl, index) = (Ttl::from_secs(38), lessor::LogIndex(1));
+        let ttl = Ttl::from_secs(38);
+        let index = lessor::LogIndex(1);
         let response = Response::Granted { id: lease(7), ttl, index };
         let asked = millis(0);
         history.holds(Fact::Served {

@@ -59,7 +59,8 @@ impl Invariant for Smoothing {
             } else if *deadline < soonest {
                 format!("expected at most {target} deadlines a second, but lease {id} is one more")
             } else if *deadline > soonest {
-                let (late, least) = (*deadline - *due, soonest - *due);
+                let late = *deadline - *due;
+                let least = soonest - *due;
                 format!("expected promotion to delay lease {id} by {least:?}, got {late:?}")
             } else {
                 continue;
@@ -92,7 +93,8 @@ mod tests {
         history.log(2, granted(2, 11_000));
         history.holds(promoted());
         let deadlines = (1..).map(lease).zip(dues.iter().copied().map(extended));
-        let (deadlines, items) = (&deadlines.collect(), &BTreeMap::new());
+        let deadlines = &deadlines.collect();
+        let items = &BTreeMap::new();
         let fact = Fact::After { records: &[], deadlines, timer: true, primary: true, items };
         history.check(fact).map_err(|broken| broken.property)
     }
@@ -126,7 +128,8 @@ mod tests {
             let mut dues: Vec<u64> = (10_000..10_750).chain(11_000..11_250).collect();
             mutate(&mut dues);
             let deadlines = (1..).map(lease).zip(dues.into_iter().map(extended)).collect();
-            let (deadlines, items) = (&deadlines, &BTreeMap::new());
+            let deadlines = &deadlines;
+            let items = &BTreeMap::new();
             let fact = Fact::After { records: &[], deadlines, timer: true, primary: true, items };
             assert_eq!(history.check(fact).map_err(|broken| broken.property), verdict);
         }

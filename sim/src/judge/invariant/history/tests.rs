@@ -59,7 +59,9 @@ impl<C: Checker> Run<C> {
 
     #[expect(clippy::needless_pass_by_value, reason = "a literal reads better without a borrow")]
     fn answer_fails(&mut self, InFlight(call, sent, request): InFlight, answer: Answer) -> bool {
-        let (by, request, answer) = (Asker::Expectation, &request, &answer);
+        let by = Asker::Expectation;
+        let request = &request;
+        let answer = &answer;
         self.emit(Kind::Answered { call, by, request, sent, elsewhere: false, answer })
     }
 
@@ -156,8 +158,10 @@ fn read_may_precede_concurrent_grant() {
 
 #[test]
 fn repeated_grant_once_promises_nothing() {
-    let (request, ttl) = (RequestId(1), Ttl::from_secs(10));
-    let (id, once) = (request.lease().get(), Request::GrantOnce { request, ttl });
+    let request = RequestId(1);
+    let ttl = Ttl::from_secs(10);
+    let id = request.lease().get();
+    let once = Request::GrantOnce { request, ttl };
     for (secs, is_early) in [(1, true), (3, false)] {
         let mut run = Run::new(LastingLease);
         run.holds(once.clone(), granted(id, 10));

@@ -121,7 +121,9 @@ impl Calls {
             }
             _ => {}
         }
-        let (client, call, elapsed) = (client.to_owned(), call.clone(), Duration::ZERO);
+        let client = client.to_owned();
+        let call = call.clone();
+        let elapsed = Duration::ZERO;
         let active = Active {
             id,
             client,

@@ -91,7 +91,8 @@ impl History {
 
     /// Each leader's term: from its announcement until that or its ticket goes, or a higher token is announced.
     pub(super) fn terms(&self, queue: &Queue) -> Vec<(Leader, Range<LogIndex>)> {
-        let (mut terms, mut newest) = (Vec::<(Leader, Range<LogIndex>)>::new(), None);
+        let mut terms = Vec::<(Leader, Range<LogIndex>)>::new();
+        let mut newest = None;
         for announcement in self.since(queue, LogIndex(0)) {
             let Some(leader) = announcement.leader().filter(|it| Some(it.token) > newest) else {
                 continue;

@@ -51,7 +51,8 @@ impl Rule for CurrentLeader {
             self.cursors.insert(call.id, (index, leader));
             return Check::pass();
         }
-        let (to, actual) = (calls.history.applied(), leader_at(calls.history.applied()));
+        let to = calls.history.applied();
+        let actual = leader_at(calls.history.applied());
         let expected = format_args!(
             "a state of {queue} from {from} to {to}, such as {}",
             Outcome::Leader(actual)

@@ -18,7 +18,8 @@ impl Rule for JustifiedResults {
     const PROPERTY: PropertyDef = PropertyDef::safety("S30a", "justified results").rare();
 
     fn on_result(&mut self, calls: &Calls, call: &Active, outcome: &Outcome<'_>) -> Check {
-        let (method, lease) = (&call.call.method, call.call.lease);
+        let method = &call.call.method;
+        let lease = call.call.lease;
         let is_closed = lease.is_some_and(|lease| calls.closed.contains(&lease));
         let unmet = match (method, outcome) {
             (_, Outcome::Failed(error)) => missing_cause(calls, call, error).map(str::to_owned),
@@ -32,7 +33,8 @@ impl Rule for JustifiedResults {
             }
             (Method::TryLock(queue), Outcome::Refused) if calls.is_intact(call) => {
                 (!has_rival(calls, call, queue)).then(|| {
-                    let (from, to) = (call.began.index, calls.history.applied());
+                    let from = call.began.index;
+                    let to = calls.history.applied();
                     format!("{queue}, for which no other caller came first from {from} to {to}")
                 })
             }
@@ -62,7 +64,8 @@ fn has_rival(calls: &Calls, call: &Active, queue: &Queue) -> bool {
 
 /// What was expected instead, if nothing explains an error.
 fn missing_cause(calls: &Calls, call: &Active, error: &Error) -> Option<&'static str> {
-    let (method, lease) = (&call.call.method, call.call.lease);
+    let method = &call.call.method;
+    let lease = call.call.lease;
     let is_revoked = lease.is_some_and(|lease| calls.history.is_revoked(lease));
     let (has_cause, expected) = match error {
         Error::EmptyName => (exceeded_limit(method) == Some(Limit::Empty), VALID),

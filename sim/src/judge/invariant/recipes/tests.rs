@@ -40,7 +40,8 @@ impl<R: Rule> Run<R> {
     }
 
     fn report(&mut self, client: i64, event: &RecipeEvent<'_>) -> bool {
-        let (now, client) = (Duration::from_secs(self.state.applied.0), format!("app-{client}"));
+        let now = Duration::from_secs(self.state.applied.0);
+        let client = format!("app-{client}");
         let check = self.checker.on_cluster_event(now, &ClusterEvent::Recipe(&client, event));
         self.message = format!("{check:?}");
         fails::<Recipe<R>>(&check)
@@ -77,7 +78,8 @@ impl<R: Rule> Run<R> {
 
     /// A fact of a member with one permit.
     fn fact(&mut self, secs: u64, fact: &Fact<'_>) {
-        let (now, mut config) = (Duration::from_secs(secs), Config::default());
+        let now = Duration::from_secs(secs);
+        let mut config = Config::default();
         config.queue = NonZeroU32::MIN;
         let scene = Scene {
             now,
@@ -182,7 +184,8 @@ fn token_must_rise() {
     assert!(!run.call(1, Method::Lock(lock()), &Acquired(LogIndex(4))));
     assert!(run.call(2, Method::Lock(lock()), &Acquired(LogIndex(4))));
     assert!(!run.call(2, Method::Lock(lock()), &Acquired(LogIndex(5))));
-    let (observe, (leader, _)) = (run.begin(1, Method::Observe(election())), run.elect(2));
+    let observe = run.begin(1, Method::Observe(election()));
+    let (leader, _) = run.elect(2);
     assert!(!run.returns(observe, &Outcome::Leader(Some(&leader))));
     assert!(run.returns(observe, &Outcome::Leader(Some(&leader))));
 }
@@ -309,8 +312,8 @@ fn release_returns_after_commit() {
     let mut run = Run::<JustifiedResults>::new();
     let token = LogIndex(2);
     run.claim(1, &ticket(token));
-    let (unlock, close) =
-        (run.begin(1, Method::Unlock(lock(), token)), run.begin(2, Method::Close));
+    let unlock = run.begin(1, Method::Unlock(lock(), token));
+    let close = run.begin(2, Method::Close);
     assert!(run.returns(unlock, &Done) && run.returns(close, &Done));
     run.detach(1, &[ticket(token)]);
     run.commit(Command::Revoke { id: lease(2) });
@@ -324,8 +327,8 @@ fn watch_skips_no_change() {
     for (next, is_wrong) in [("y", false), ("x", true)] {
         let mut run = Run::<watch::WatchOrder>::new();
         run.commit(Command::Attach { id: lease(1), items: vec!["y".into(), "x".into()] });
-        let (all, none) =
-            (Method::Watch { key: "".into(), is_prefix: true }, WatchEvent::Holders(Vec::new()));
+        let all = Method::Watch { key: "".into(), is_prefix: true };
+        let none = WatchEvent::Holders(Vec::new());
         assert!(run.call(2, all.clone(), &Watched(LogIndex(3), &none)));
         run.assert_names(&["app-2", "x of lease 1", "no holders at #3"]);
         let watch = run.begin(1, all);
@@ -343,8 +346,10 @@ fn early_lag_needs_a_snapshot() {
         since: LogIndex(since),
     };
     assert!(run.report(1, &lag(1, 1)));
-    let (after, applied, digest, changes) =
-        (LogIndex(0), LogIndex(2), Default::default(), Vec::new());
+    let after = LogIndex(0);
+    let applied = LogIndex(2);
+    let digest = Default::default();
+    let changes = Vec::new();
     let transaction = &Transaction { after, applied, digest, reset: true, changes };
     run.fact(3, &Fact::Commit { transaction, revoked: &[], deletes: &[], difference: None });
     assert!(!run.report(1, &lag(1, 1)));
@@ -353,8 +358,8 @@ fn early_lag_needs_a_snapshot() {
 
 #[test]
 fn quota_fails_only_a_waiting_call() {
-    let (mut run, queue) =
-        (Run::<JustifiedResults>::new(), Queue { is_election: false, name: "x".into() });
+    let mut run = Run::<JustifiedResults>::new();
+    let queue = Queue { is_election: false, name: "x".into() };
     let error = Error::Call(lessor::driver::proxy::REFUSED.into());
     let call = run.begin(1, Method::Lock(queue));
     assert!(run.returns(call, &Failed(&error)));

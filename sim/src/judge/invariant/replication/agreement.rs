@@ -153,7 +153,8 @@ mod tests {
     #[test]
     fn canary_wrong_or_skipped_entry() {
         let mut history = History::<Agreement>::default();
-        let (one, other) = (&entry(1, granted(7, 10_000)), &entry(1, granted(8, 10_000)));
+        let one = &entry(1, granted(7, 10_000));
+        let other = &entry(1, granted(8, 10_000));
         let handed = |agreed| Fact::Handed { entry: one, agreed };
         assert_eq!(history.check(handed(Some(one))), Ok(Checked::Holds));
         for agreed in [Some(other), None] {
@@ -165,7 +166,8 @@ mod tests {
     fn canary_applied_entries_diverge() {
         let mut history = History::<Agreement>::default();
         let applied = Applied::default();
-        let (one, other) = (entry(1, granted(7, 10_000)), entry(1, granted(8, 10_000)));
+        let one = entry(1, granted(7, 10_000));
+        let other = entry(1, granted(8, 10_000));
         history.holds(Fact::Applied { entry: &one, applied: &applied });
         let other = Fact::Applied { entry: &other, applied: &applied };
         assert_eq!(history.check(other).map_err(|b| b.property), Err(Property::S5));

@@ -27,7 +27,8 @@ impl Invariant for Fencing {
     ) -> Result<(), Broken> {
         let Fact::Agreed { entry, .. } = fact else { return Ok(()) };
         if entry.term < self.term {
-            let (term, last) = (entry.term, self.term);
+            let term = entry.term;
+            let last = self.term;
             let what =
                 format!("expected term {last} or later for entry {}, got {term}", entry.index);
             return Err(Broken::new(Property::S11, what));
@@ -38,7 +39,8 @@ impl Invariant for Fencing {
         }
         let Some(proposal) = &entry.proposal else { return Ok(()) };
         if proposal.term != entry.term {
-            let (from, to) = (proposal.term, entry.term);
+            let from = proposal.term;
+            let to = entry.term;
             let what = format!("expected a proposal to commit in its term {from}, got term {to}");
             return Err(Broken::new(Property::S11, what));
         }

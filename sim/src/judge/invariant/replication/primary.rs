@@ -72,7 +72,8 @@ mod tests {
     fn canary_demoted_member_acts() {
         let mut history = History::<Primary>::default();
         let batch = batch(&[7]);
-        let (request, response) = (renew(7), renewed(10_000));
+        let request = renew(7);
+        let response = renewed(10_000);
         let expired = || Fact::Expired { batch: &batch };
         let served = || Fact::Served {
             request: &request,
@@ -92,7 +93,8 @@ mod tests {
     #[test]
     fn canary_follower_with_timer() {
         let mut history = History::<Primary>::default();
-        let (deadlines, items) = (&BTreeMap::new(), &BTreeMap::new());
+        let deadlines = &BTreeMap::new();
+        let items = &BTreeMap::new();
         let mut check = |primary| {
             let fact = Fact::After { records: &[], deadlines, timer: true, primary, items };
             history.check(fact).err().map(|broken| broken.property)

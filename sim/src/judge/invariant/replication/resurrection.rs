@@ -84,7 +84,8 @@ mod tests {
 
     #[test]
     fn canary_renew_after_revoke() {
-        let (request, response) = (renew(7), renewed(10_000));
+        let request = renew(7);
+        let response = renewed(10_000);
         let served = Fact::Served {
             request: &request,
             asked: millis(0),
@@ -98,8 +99,8 @@ mod tests {
     fn canary_lookup_finds_revoked_lease() {
         let record = LeaseRecord { id: lease(7), ttl: Ttl::from_secs(10), remaining: None };
         let status = LeaseStatus { record, remaining: Duration::ZERO, items: Vec::new() };
-        let (request, response) =
-            (Request::Lookup { id: lease(7) }, Response::Lookup(Some(status)));
+        let request = Request::Lookup { id: lease(7) };
+        let response = Response::Lookup(Some(status));
         let served = Fact::Served {
             request: &request,
             asked: millis(0),

@@ -128,8 +128,10 @@ mod tests {
     };
 
     fn served(history: &mut History<StaleLeader>, came: u64) -> Result<Checked, Property> {
-        let (request, response) = (renew(7), renewed(10_000));
-        let (asked, came) = (millis(came), Duration::from_millis(came));
+        let request = renew(7);
+        let response = renewed(10_000);
+        let asked = millis(came);
+        let came = Duration::from_millis(came);
         let served = Fact::Served { request: &request, asked, came, response: &response };
         history.check(served).map_err(|broken| broken.property)
     }
@@ -168,9 +170,11 @@ mod tests {
         acknowledged: u64,
     ) -> Result<Checked, Property> {
         let request = Request::Grant { id: Some(lease(7)), ttl: Ttl::from_millis(requested) };
-        let (ttl, index) = (Ttl::from_millis(acknowledged), LogIndex(1));
+        let ttl = Ttl::from_millis(acknowledged);
+        let index = LogIndex(1);
         let response = Response::Granted { id: lease(7), ttl, index };
-        let (asked, came) = (millis(0), Duration::ZERO);
+        let asked = millis(0);
+        let came = Duration::ZERO;
         let served = Fact::Served { request: &request, asked, came, response: &response };
         history.check(served).map_err(|broken| broken.property)
     }
@@ -185,14 +189,17 @@ mod tests {
 
     #[test]
     fn canary_grant_once_returns_wrong_lease() {
-        let (mut history, request) = (leader(), RequestId(7));
+        let mut history = leader();
+        let request = RequestId(7);
         let id = request.lease();
         history.log(2, granted(id.get(), 10_000));
         let mut acknowledged = |id, secs| {
-            let (ttl, index) = (Ttl::from_secs(secs), LogIndex(2));
+            let ttl = Ttl::from_secs(secs);
+            let index = LogIndex(2);
             let request = Request::GrantOnce { request, ttl: Ttl::from_secs(20) };
             let response = Response::Granted { id, ttl, index };
-            let (asked, came) = (millis(0), Duration::ZERO);
+            let asked = millis(0);
+            let came = Duration::ZERO;
             let served = Fact::Served { request: &request, asked, came, response: &response };
             history.check(served).map_err(|broken| broken.property)
         };

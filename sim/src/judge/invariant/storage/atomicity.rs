@@ -211,7 +211,8 @@ mod tests {
         let stored = Some((lessor::Ttl::from_secs(10), None));
         let difference = Some(Difference::Lease { id: lease(7), stored, log: None });
         let transaction = transaction(0, 1);
-        let (revoked, deletes) = (&[], &[]);
+        let revoked = &[];
+        let deletes = &[];
         let commit = Fact::Commit { transaction: &transaction, revoked, deletes, difference };
         assert_eq!(history.check(commit).map_err(|b| b.property), Err(Property::S4));
     }

@@ -76,7 +76,8 @@ mod tests {
         applied: u64,
     ) -> Result<Checked, Property> {
         let transaction = &transaction(after, applied);
-        let (revoked, deletes) = (&[], &[]);
+        let revoked = &[];
+        let deletes = &[];
         let commit = Fact::Commit { transaction, revoked, deletes, difference: None };
         history.check(commit).map_err(|broken| broken.property)
     }

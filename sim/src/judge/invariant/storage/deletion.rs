@@ -24,7 +24,8 @@ impl Invariant for Deletion {
             match (caused, deleted) {
                 (Some((id, items)), Some(delete)) if *id == delete.lease => {
                     if *items != delete.items {
-                        let (gone, held) = (delete.items.len(), items.len());
+                        let gone = delete.items.len();
+                        let held = items.len();
                         let what = format!(
                             "expected lease {id}'s {held} items to be deleted in order, got \
                              a different list of {gone}"
@@ -78,7 +79,8 @@ mod tests {
         deletes: &[RangeDelete],
         difference: Option<Difference>,
     ) -> Result<Checked, Broken> {
-        let (transaction, deletes) = (transaction(0, 1), deletes.iter().collect::<Vec<_>>());
+        let transaction = transaction(0, 1);
+        let deletes = deletes.iter().collect::<Vec<_>>();
         let commit =
             Fact::Commit { transaction: &transaction, revoked, deletes: &deletes, difference };
         History::<Deletion>::default().check(commit)

@@ -47,7 +47,8 @@ pub(crate) fn parse(warnings: &mut Vec<String>) -> Result<Args, String> {
             settings.entry(name).or_insert(setting);
         }
     }
-    let (mut ignored, mut refused) = (Vec::new(), Vec::new());
+    let mut ignored = Vec::new();
+    let mut refused = Vec::new();
     for (name, Setting { shown, value }) in settings {
         match (find(&command, &name), unused::treatment(&name, &value.to_string_lossy())) {
             (Some(argument), _) => line.extend(to_flag(argument, value)),
@@ -74,7 +75,8 @@ fn from_arguments(
     command: &Command,
     mut words: impl Iterator<Item = OsString>,
 ) -> (Settings, Vec<OsString>) {
-    let (mut settings, mut rest) = (Settings::new(), Vec::from_iter(words.next()));
+    let mut settings = Settings::new();
+    let mut rest = Vec::from_iter(words.next());
     while let Some(word) = words.next() {
         let flag =
             word.to_str().and_then(|word| word.strip_prefix("--").or(word.strip_prefix('-')));
@@ -145,7 +147,8 @@ fn is_list(argument: &Arg) -> bool {
 fn to_flag(argument: &Arg, mut value: OsString) -> Option<OsString> {
     let long = argument.get_long()?;
     if is_list(argument) {
-        let (text, mut items) = (value.to_string_lossy(), Vec::new());
+        let text = value.to_string_lossy();
+        let mut items = Vec::new();
         for item in text.split(',').map(str::trim) {
             if !item.is_empty() && !items.contains(&item) {
                 items.push(item);

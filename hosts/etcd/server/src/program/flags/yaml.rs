@@ -89,7 +89,8 @@ impl Loader<'_> {
 
     /// The later value of a key wins. Against YAML's specification, that holds for a merged one too.
     fn mapping(&mut self) -> Result<Mapping, ScanError> {
-        let (mut mapping, mut written) = (Mapping::new(), BTreeSet::new());
+        let mut mapping = Mapping::new();
+        let mut written = BTreeSet::new();
         while let Some((key, at)) = self.next()?
             && let Some((value, _)) = self.next()?
         {

@@ -33,7 +33,8 @@ impl ClientTls {
     pub(crate) fn load(certificate: &Path, key: &Path, args: &Args) -> Result<Self, String> {
         let builder = builder(args)?;
         let load = || -> Result<_, TlsError> {
-            let (certificate, key) = (PemFile::read(certificate)?, PemFile::read(key)?);
+            let certificate = PemFile::read(certificate)?;
+            let key = PemFile::read(key)?;
             let authorities = args.trusted_ca_file.as_deref().map(PemFile::read).transpose()?;
             Files { certificate, key, authorities }.with_acceptor(&builder)
         };

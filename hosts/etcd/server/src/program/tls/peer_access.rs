@@ -21,8 +21,8 @@ pub(crate) fn restrict(
     security: &Security,
     warnings: &mut Vec<String>,
 ) -> Result<bool, String> {
-    let (names, hosts) =
-        (args.peer_cert_allowed_cn.clone(), args.peer_cert_allowed_hostname.clone());
+    let names = args.peer_cert_allowed_cn.clone();
+    let hosts = args.peer_cert_allowed_hostname.clone();
     let own_refusal = match (names.is_empty(), hosts.is_empty(), security) {
         (true, true, _) => return Ok(false),
         (false, false, _) => return Err(format!("set {FLAGS}, not both")),
@@ -83,7 +83,8 @@ fn is_trusted_by(
     let parse = |file: &PemFile| {
         file.certificates().into_iter().flatten().filter_map(|der| Certificate::parse(&der))
     };
-    let (clients, mut trusted) = (Vec::from_iter(parse(clients)), Vec::from_iter(parse(peers)));
+    let clients = Vec::from_iter(parse(clients));
+    let mut trusted = Vec::from_iter(parse(peers));
     let mut intermediates =
         Vec::from_iter(parse(client_chain).skip(1).chain(parse(peer_chain).skip(1)));
     while let Some(authority) = trusted.pop() {

@@ -32,7 +32,8 @@ pub(crate) struct History {
 
 /// The client of one process, for as long as that runs.
 pub(crate) fn spawn(machine: &Arc<Machine>) {
-    let (machine, process) = (machine.clone(), machine.process());
+    let process = machine.process();
+    let machine = machine.clone();
     tokio::spawn(async move {
         // Clients draw from their process, so that their timing leaves the operator's choices alone.
         let pause = || sleep(Duration::from_millis(process.platform.random() % 1_500));
@@ -75,7 +76,8 @@ pub(crate) async fn read(machine: &Arc<Machine>, expected: &Keys) -> Option<Keys
     let found =
         Keys::from_iter(response.kvs.iter().filter_map(|pair| number(&pair.key[MARKER.len()..])));
     if let Some(first) = expected.difference(&found).next() {
-        let (lost, all) = (expected.difference(&found).count(), expected.len());
+        let lost = expected.difference(&found).count();
+        let all = expected.len();
         let what = format!(
             "{machine} serves without {lost} of {all} acknowledged keys, first {MARKER}{first}"
         );

@@ -193,7 +193,8 @@ impl Cluster {
 
     /// Takes a backup as `lessor-raft` or `etcdctl` does, and restores it on a spare machine.
     pub(crate) async fn back_up(&mut self, machine: &Arc<Machine>) -> Result<(), String> {
-        let (keys, process) = (lock(&machine.served).clone(), machine.process());
+        let keys = lock(&machine.served).clone();
+        let process = machine.process();
         let name = format!("backup {}", self.backups.len() + 1);
         let (at, saved) = match process.server().filter(|_| self.run.one_in(2)) {
             Some(_) if self.run.one_in(2) => {

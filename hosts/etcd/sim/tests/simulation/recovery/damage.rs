@@ -55,7 +55,8 @@ impl Damage {
 
 /// Returns the offset of the first byte that differs.
 fn change(machine: &Machine, path: &str, mut bytes: Vec<u8>) -> usize {
-    let (run, len) = (&machine.run, bytes.len());
+    let run = &machine.run;
+    let len = bytes.len();
     // Most of a store is zeros, and most of a journal unused.
     let aims_at_records = path == JOURNAL && run.one_in(2);
     let end = if aims_at_records { end_of_records(&bytes) } else { len >> run.below(4) };

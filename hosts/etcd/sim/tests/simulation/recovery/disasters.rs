@@ -302,7 +302,8 @@ impl Cluster {
 
     /// No cluster may form that lacks a key of either.
     async fn restore_different_backups(&self) {
-        let (first, last) = (&self.backups[0], &self.backups[self.backups.len() - 1]);
+        let first = &self.backups[0];
+        let last = &self.backups[self.backups.len() - 1];
         if self.members.len() > 1 {
             self.give_up_all_but(&first.keys | &last.keys);
             for (place, machine) in self.run.shuffled(&self.members).iter().enumerate() {
@@ -327,7 +328,8 @@ impl Cluster {
 
     /// A removed member's store serves other clients at its old address. The cluster must go on.
     pub(crate) async fn reuse_removed_store(&self) {
-        let (roster, machine) = (self.settle().await, self.run.pick(&self.members));
+        let roster = self.settle().await;
+        let machine = self.run.pick(&self.members);
         let id = id_of(&roster, &machine);
         self.crash(&machine).await;
         self.remove(&machine, id).await;
@@ -341,7 +343,8 @@ impl Cluster {
 
     /// Adds members to a recovered one. The old ones may return before that, or after new machines have taken their names.
     async fn regrow(&mut self, founder: &Arc<Machine>, old_roster: &Roster) {
-        let (old, has_new_machines) = (self.others(founder), self.run.one_in(3));
+        let old = self.others(founder);
+        let has_new_machines = self.run.one_in(3);
         // Under another ID it refuses their handshakes, so they do not reach it.
         let is_reached = self.roster().await.member == id_of(old_roster, founder);
         if has_new_machines {
@@ -392,7 +395,8 @@ pub(crate) fn id_of(roster: &Roster, machine: &Machine) -> MemberId {
 }
 
 fn files_of(machine: &Machine) -> Backup {
-    let (disk, keys) = (lock(&machine.disk), lock(&machine.served).clone());
+    let disk = lock(&machine.disk);
+    let keys = lock(&machine.served).clone();
     Backup {
         name: format!("the store of {machine}"),
         store: disk.get(STORE),

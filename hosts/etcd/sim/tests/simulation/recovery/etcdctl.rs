@@ -25,7 +25,8 @@ const KEY: &str = "defragmented";
 /// The file that `etcdctl snapshot save` writes, which ends with its SHA-256.
 pub(crate) async fn save_snapshot(machine: &Machine) -> Result<Vec<u8>, Status> {
     let mut responses = machine.open("Maintenance/Snapshot", &SnapshotRequest {}).await?;
-    let (mut file, mut sizes) = (Vec::new(), Vec::new());
+    let mut file = Vec::new();
+    let mut sizes = Vec::new();
     while let Some(SnapshotResponse { blob, remaining_bytes, .. }) = responses.next().await? {
         file.extend(blob);
         sizes.push(file.len() as u64 + remaining_bytes);
@@ -117,8 +118,8 @@ impl Cluster {
         let mut watch =
             machine.open("Watch/Watch", &WatchRequest { request_union: Some(create) }).await?;
         watch.next::<WatchResponse>().await?;
-        let (is_done, before) =
-            (Cell::new(false), machine.process().server().ok_or("it has ended")?);
+        let is_done = Cell::new(false);
+        let before = machine.process().server().ok_or("it has ended")?;
         let defragment = async {
             self.run.wait_up_to(300).await;
             let result = machine.call::<()>("Maintenance/Defragment", &DefragmentRequest {}).await;
@@ -172,10 +173,8 @@ impl Cluster {
         &self,
         machine: &Machine,
     ) -> Result<Handle, Box<dyn std::error::Error>> {
-        let (console, config) = (
-            self.console.process().platform.clone(),
-            ClientConfig::new([format!("{machine}:{NATIVE_PORT}")]),
-        );
+        let console = self.console.process().platform.clone();
+        let config = ClientConfig::new([format!("{machine}:{NATIVE_PORT}")]);
         let platform: Arc<dyn Platform> = Arc::new(console.clone());
         let (handle, connected) = start_client(config, &platform, Some(Arc::new(console)));
         connected.await??;

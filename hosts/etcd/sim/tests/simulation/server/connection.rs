@@ -32,8 +32,8 @@ impl<'a> Connection<'a> {
             let window = client.pick(&[100, WINDOW, WINDOW, WINDOW]);
             if let Some(mut it) = Self::try_open(client, client.member(), window).await {
                 it.is_disturbed = client.one_in(2);
-                (it.api.requires_leader, it.api.has_deadlines) =
-                    (client.one_in(3), it.is_disturbed);
+                it.api.requires_leader = client.one_in(3);
+                it.api.has_deadlines = it.is_disturbed;
                 return it;
             }
         }
@@ -62,7 +62,8 @@ impl<'a> Connection<'a> {
 
     /// What is known at the start of a call.
     pub(crate) fn begin(&self) -> Call {
-        let (process, settings) = (self.process, self.api.server.settings.clone());
+        let process = self.process;
+        let settings = self.api.server.settings.clone();
         let (start, applied, revealed) = self
             .client
             .model(|it| (it.position(), it.applied(process), it.process(process).revealed));
@@ -91,7 +92,9 @@ impl<'a> Connection<'a> {
         permit: Option<Permit>,
         request: impl Future<Output = Result<T, Error>>,
     ) -> Option<(Call, Result<T, Error>)> {
-        let (client, call, began) = (self.client, self.begin(), self.client.executor().now());
+        let client = self.client;
+        let call = self.begin();
+        let began = self.client.executor().now();
         if let Some(permit) = &permit {
             client.model(|model| model.permit(permit));
         }

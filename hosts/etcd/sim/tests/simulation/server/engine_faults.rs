@@ -34,17 +34,20 @@ pub(crate) fn inject(
     let (mut proxy, handle) = Proxy::new(Some(machine.executor()));
     let executor = engine.executor().clone();
     let relay = async move {
-        let (executor, mut burst) = (engine.executor(), None);
+        let executor = engine.executor();
+        let mut burst = None;
         let random = || executor.random();
         while let Some(call) = proxy.recv().await {
             let ProxyCall::Request(_, request, responder, _) = call else { continue };
-            let (now, is_calm) = (executor.now(), lock(&model).is_calm);
+            let now = executor.now();
+            let is_calm = lock(&model).is_calm;
             burst = burst.filter(|(_, end)| now < *end && !is_calm);
             if burst.is_none() && !is_calm && random().is_multiple_of(25) {
                 let lasts = Duration::from_millis(random() % pick(&random, &[1, 200, 1_500]));
                 burst = Some((draw(&random), now.saturating_add(lasts)));
             }
-            let (fault, engine) = (burst.map(|(fault, _)| fault), engine.clone());
+            let fault = burst.map(|(fault, _)| fault);
+            let engine = engine.clone();
             if let Some(Fault::Fails(RequestError::Stopped)) = fault {
                 lock(&model).process_mut(process).has_stopped = true;
             }

@@ -115,7 +115,8 @@ impl Default for Model {
     fn default() -> Self {
         let (log, processes, permits, held, withdrawn, broken) = Default::default();
         let (reached, leaders, hashes, profile, is_calm) = Default::default();
-        let (states, boundaries) = (vec![KeySpace::default()], [(LogIndex(0), 0)].into());
+        let states = vec![KeySpace::default()];
+        let boundaries = [(LogIndex(0), 0)].into();
         Self {
             states,
             log,
@@ -268,7 +269,8 @@ impl Model {
         let mut state = self.latest().clone();
         match change {
             Change::Write(Write::PutLease(record)) => {
-                let (id, ttl) = (record.id.get(), record.ttl.as_millis() / 1_000);
+                let id = record.id.get();
+                let ttl = record.ttl.as_millis() / 1_000;
                 // A checkpoint writes the lease again.
                 if state.leases.insert(id, ttl.try_into().unwrap()).is_none() {
                     state.grants += u64::from(id != RESERVED_LEASE);
@@ -278,8 +280,10 @@ impl Model {
             Change::Write(Write::DeleteLease(id)) => state.revoke(id.get()),
             Change::Host(_, host) => {
                 let Command { kind, quota, automatic } = Command::decode(&*host.payload).unwrap();
-                let (kind, next) = (kind.unwrap(), state.revision() + 1);
-                let (permit, requested) = (Permit::of(&kind), state.compacted_on_request);
+                let kind = kind.unwrap();
+                let next = state.revision() + 1;
+                let permit = Permit::of(&kind);
+                let requested = state.compacted_on_request;
                 let _ = state.execute(&kind, quota);
                 if let (true, Kind::Compact(request)) = (automatic, &kind) {
                     state.compacted_on_request = requested;
@@ -327,7 +331,8 @@ impl Model {
 /// For the canaries. Revision 2 puts `a` and `b`, 3 puts `a` under lease 7, 4 revokes it, and 5 puts `c`. Each has the
 /// position before its number.
 pub(crate) fn sample() -> Model {
-    let (mut model, mut state) = (Model::default(), KeySpace::default());
+    let mut model = Model::default();
+    let mut state = KeySpace::default();
     state.leases.insert(7, 2);
     for puts in [&[("a", 0), ("b", 0)][..], &[("a", 7)], &[], &[("c", 0)]] {
         match puts {
@@ -359,7 +364,8 @@ fn canary_wrong_member() {
 
 #[test]
 fn canary_refused_write_in_the_log() {
-    let (mut model, permit) = (sample(), Permit::Grant(1));
+    let mut model = sample();
+    let permit = Permit::Grant(1);
     model.permit(&permit);
     assert_eq!([(); 2].map(|()| violated(model.use_up(&permit))), [None, Some(Refusal)]);
 }

@@ -46,7 +46,8 @@ pub(crate) fn open(
     id: MemberId,
     inner: Box<dyn Backend>,
 ) -> (Box<dyn Backend>, MachineProgram) {
-    let (store, model) = (ObservedStore::new(inner, id, &state.model), state.model.clone());
+    let store = ObservedStore::new(inner, id, &state.model);
+    let model = state.model.clone();
     let process = lock(&model).last_process(id).expect("it has just opened");
     (Box::new(store), Box::new(move |seat, machine| run(model, process, seat, machine).boxed()))
 }
@@ -162,7 +163,8 @@ fn draw_settings(settings: &mut Settings, profile: Profile, random: &dyn Fn() ->
     // Members with different quotas must still agree.
     settings.quota = profile.quota * pick(random, &[1, 1, 1, 1, 1, 1, 1, 2]);
     settings.watch_batch_bytes = pick(random, &[0, 1, 60, 60, 1 << 20, 1 << 20]);
-    let (limits, millis) = (&mut settings.limits, |bound| Duration::from_millis(random() % bound));
+    let limits = &mut settings.limits;
+    let millis = |bound| Duration::from_millis(random() % bound);
     limits.nested_operations = pick(random, &[4, 9, 1_024, 1_024, 1_024]);
     limits.lock_ttl = 2;
     let short = Duration::from_millis(300) + millis(1_000);

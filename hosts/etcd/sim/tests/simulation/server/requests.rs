@@ -31,7 +31,8 @@ pub(crate) fn value(client: &Client) -> Vec<u8> {
 }
 
 pub(crate) fn put(client: &Client) -> PutRequest {
-    let (ignore_value, ignore_lease) = (client.one_in(10), client.one_in(10));
+    let ignore_value = client.one_in(10);
+    let ignore_lease = client.one_in(10);
     let is_given = |is_ignored: bool| !is_ignored || client.one_in(8);
     PutRequest {
         key: key(client),
@@ -74,7 +75,8 @@ pub(crate) fn txn(client: &Client) -> TxnRequest {
     let mut txn = level(client, only_reads, 3);
     if client.one_in(12) {
         // Enough scans to cross the limit on visits.
-        let (key, range_end) = (vec![0], vec![0]);
+        let key = vec![0];
+        let range_end = vec![0];
         let scan = RangeRequest { key, range_end, count_only: true, ..RangeRequest::default() };
         txn.success.splice(..0, vec![Request::RequestRange(scan).into(); 5]);
     }
@@ -117,7 +119,8 @@ fn level(client: &Client, only_reads: bool, depth: u8) -> TxnRequest {
 
 /// Its operand is near what the key has now, so that each result is likely.
 fn compare(client: &Client) -> Compare {
-    let (key, target) = (key(client), client.pick(&[0, 1, 2, 3, 4]));
+    let key = key(client);
+    let target = client.pick(&[0, 1, 2, 3, 4]);
     let kv = client.model(|model| model.latest().get(&key).cloned()).unwrap_or_default();
     let offset = client.pick(&[0, 0, -1, 1]);
     let target_union = match if client.one_in(10) { client.pick(&[0, 3, 5]) } else { target } {

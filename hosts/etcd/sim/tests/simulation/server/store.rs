@@ -117,7 +117,8 @@ impl Backend for ProbedStore {
     fn commit(&mut self, transaction: Transaction) -> Result<(), BackendError> {
         let probe = lock(&self.model).process(self.process).probe.upgrade();
         if let Some(node) = probe {
-            let (key, range_end) = (vec![0], vec![0]);
+            let key = vec![0];
+            let range_end = vec![0];
             let request = RangeRequest { key, range_end, serializable: true, ..Default::default() };
             // It may also wait for the commit.
             if let Some(Ok(response)) = node.range(request).now_or_never() {

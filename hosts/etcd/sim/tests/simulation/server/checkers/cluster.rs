@@ -16,7 +16,8 @@ pub(crate) fn header(
     known: Known,
     header: Option<ResponseHeader>,
 ) -> Result<(), Violation> {
-    let (member, latest) = (model.process(process).member, model.latest());
+    let member = model.process(process).member;
+    let latest = model.latest();
     let is_right = header.is_some_and(|it| {
         it.member_id == member.0
             && [known.cluster_id, latest.cluster_id].contains(&it.cluster_id)

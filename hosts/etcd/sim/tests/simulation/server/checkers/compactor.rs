@@ -29,7 +29,8 @@ pub(crate) fn retention(
 
 #[test]
 fn canary_early_compaction() {
-    let (start, second) = (Instant::now(), Duration::from_secs(1));
+    let start = Instant::now();
+    let second = Duration::from_secs(1);
     let check = |kept, revision| {
         violated(retention(kept, &[start, start + second], revision, start + 2 * second))
     };

@@ -39,10 +39,12 @@ pub(crate) fn acquire(
             return Exclusion.require(is_right, || format!("{request:?} got {error:?}"));
         }
     };
-    let (CampaignRequest { name, lease, value }, states) = (request, call.states(model));
+    let CampaignRequest { name, lease, value } = request;
+    let states = call.states(model);
     let first = model.latest().leader_at(acquired.revision, name);
     let is_right = first.is_some_and(|kv| {
-        let (name, rev) = (name.clone(), kv.create_revision);
+        let name = name.clone();
+        let rev = kv.create_revision;
         let leader = LeaderKey { name, key: kv.key.clone(), rev, lease: kv.lease };
         acquired.revision >= states[0].revision()
             && [&acquired.key, &key(&leader.name, kv.lease)] == [&kv.key; 2]
@@ -57,7 +59,8 @@ pub(crate) fn acquire(
 }
 
 fn may_fail(model: &Model, call: &Call, request: &CampaignRequest, error: Error) -> bool {
-    let (CampaignRequest { name, lease, value }, states) = (request, call.states(model));
+    let CampaignRequest { name, lease, value } = request;
+    let states = call.states(model);
     let quota = call.settings.quota;
     // Without a lease the node grants one, whose ID the client does not learn.
     let is_own =
@@ -128,7 +131,8 @@ impl ObserverChecker {
         model: &Model,
         response: &LeaderResponse,
     ) -> Result<(), Violation> {
-        let (state, revision) = (model.latest(), response.header.unwrap().revision);
+        let state = model.latest();
+        let revision = response.header.unwrap().revision;
         let leader = state.leader_at(revision, &self.name);
         let is_right =
             revision >= self.next && response.kv.as_ref() == leader && self.is_news(leader);
@@ -143,7 +147,8 @@ impl ObserverChecker {
         };
         let missed = skipped.map(|at| state.leader_at(at, &self.name)).find(|it| self.is_news(*it));
         Leader.require(missed.is_none(), || format!("an observer misses {missed:?}"))?;
-        (self.next, self.last) = (revision + 1, response.kv.clone());
+        self.next = revision + 1;
+        self.last = response.kv.clone();
         Ok(())
     }
 

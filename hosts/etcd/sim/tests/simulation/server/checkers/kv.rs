@@ -52,7 +52,8 @@ pub(crate) fn write<T: PartialEq + std::fmt::Debug>(
             format!("expected one of {defects:?}, got {outcome:?} for {command:?}")
         });
     }
-    let (states, mut expected) = (call.states(model), Vec::new());
+    let states = call.states(model);
+    let mut expected = Vec::new();
     for (position, before) in states.iter().enumerate() {
         let mut after = before.clone();
         let result = project(after.execute(command, call.settings.quota));
@@ -159,7 +160,8 @@ fn canary_stale_and_wrong_reads() {
         let Some(Response::ResponseRange(range)) = &mut response.responses[0].response else {
             unreachable!()
         };
-        (range.header, response.header) = (spec::header(revision), spec::header(revision));
+        range.header = spec::header(revision);
+        response.header = spec::header(revision);
         violated(read(&model, &call, &txn, &Ok(response)))
     };
     assert_eq!(check(Call::at(2), 3, 3), None);

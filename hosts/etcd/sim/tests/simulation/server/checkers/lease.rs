@@ -29,7 +29,8 @@ pub(crate) fn grant(
         return Leases.require(*result == Err(Error::LeaseExists), describe);
     }
     // The member decides on the quota alone.
-    let (quota, is_refused) = (call.settings.quota, *result == Err(Error::NoSpace));
+    let quota = call.settings.quota;
+    let is_refused = *result == Err(Error::NoSpace);
     let mut local = call.local_states(model).iter();
     Quota.require(local.any(|it| it.has_room(LEASE_BYTES, quota) != is_refused), describe)?;
     let states = call.states(model);
@@ -110,7 +111,8 @@ pub(crate) fn time_to_live(
     request: LeaseTimeToLiveRequest,
     result: &Result<LeaseTimeToLiveResponse, Error>,
 ) -> Result<(), Violation> {
-    let (states, id) = (call.states(model), request.id);
+    let states = call.states(model);
+    let id = request.id;
     let is_right = result.as_ref().is_ok_and(|response| {
         let granted = (response.ttl >= 0).then_some(response.granted_ttl);
         let has_keys = |it: &KeySpace| {
@@ -158,7 +160,8 @@ fn canary_wrong_keep_alives() {
 fn canary_wrong_revision_of_a_revoke() {
     let check = |is_calm, revision| {
         let mut model = sample();
-        (model.is_calm, model.process_mut(0).loaded) = (is_calm, Some(0));
+        model.is_calm = is_calm;
+        model.process_mut(0).loaded = Some(0);
         let response = LeaseRevokeResponse { header: spec::header(revision) };
         violated(revoke(&model, &Call::at(2), 7, &Ok(response)))
     };

@@ -123,7 +123,8 @@ fn canary_wrong_hashes() {
 
 #[test]
 fn canary_false_alarm_and_health() {
-    let (model, call) = (sample(), Call::at(0));
+    let model = sample();
+    let call = Call::at(0);
     let full = vec![AlarmMember { member_id: 1, alarm: AlarmType::Nospace.into() }];
     let check =
         |it| violated(alarms(&model, &call, &Ok(AlarmResponse { header: None, alarms: it })));

@@ -37,7 +37,8 @@ impl<'a> Samples<'a> {
 
 /// The gauges describe one state of the member. One that has stopped keeps their last values.
 pub(crate) fn gauges(model: &Model, call: &Call, samples: &Samples<'_>) -> Result<(), Violation> {
-    let (process, quota) = (model.process(call.process), call.settings.quota);
+    let process = model.process(call.process);
+    let quota = call.settings.quota;
     let states = call.local_states(model);
     let before = model.states[process.loaded.unwrap_or(0)].grants;
     let names = [
@@ -53,7 +54,8 @@ pub(crate) fn gauges(model: &Model, call: &Call, samples: &Samples<'_>) -> Resul
     let found = names.map(|name| samples.sum(name, &[]));
     let fits = |state: &KeySpace| {
         let [exact @ .., Some(size), Some(granted), Some(revision)] = found else { return false };
-        let (live, used) = (state.live_bytes(), state.live_bytes() + state.history_bytes());
+        let live = state.live_bytes();
+        let used = state.live_bytes() + state.history_bytes();
         let leases = state.leases.keys().filter(|id| **id != RESERVED_LEASE).count();
         let compacted = state.compacted.max(0).cast_unsigned();
         let has_size = |is_full, needed: u64| {

@@ -70,7 +70,8 @@ impl StreamChecker {
         response: &WatchResponse,
     ) -> Result<(), Violation> {
         let Some(response) = self.join(response)? else { return Ok(()) };
-        let (id, unexpected) = (response.watch_id, || format!("unexpected {response:?}"));
+        let id = response.watch_id;
+        let unexpected = || format!("unexpected {response:?}");
         if response.created {
             return self.check_created(model, &response);
         }
@@ -121,7 +122,8 @@ impl StreamChecker {
         let Some(Sent::Create(mut watch, revealed)) = self.answered() else {
             return Err(Violation(Stream, format!("unexpected {response:?}")));
         };
-        let (id, request) = (response.watch_id, watch.request());
+        let id = response.watch_id;
+        let request = watch.request();
         let is_right = match self.refusal(request) {
             Some(reason) => {
                 response.canceled && id == ALL && response.cancel_reason.contains(reason)
@@ -177,7 +179,8 @@ impl StreamChecker {
 fn canary_responses_without_a_request() {
     let empty = WatchResponse { header: spec::header(5), ..WatchResponse::default() };
     let check = |response: WatchResponse| {
-        let (model, mut stream) = (sample(), StreamChecker::new(Settings::default()));
+        let model = sample();
+        let mut stream = StreamChecker::new(Settings::default());
         let request = WatchCreateRequest { key: "a".into(), ..WatchCreateRequest::default() };
         stream.note(Sent::Create(WatchChecker::new(request), 5));
         stream.check(&model, &WatchResponse { created: true, ..empty.clone() }).unwrap();

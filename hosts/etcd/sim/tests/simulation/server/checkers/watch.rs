@@ -42,7 +42,8 @@ impl WatchChecker {
         model: &Model,
         response: &WatchResponse,
     ) -> Result<(), Violation> {
-        let (revision, next) = (response.header.unwrap().revision, self.request.start_revision);
+        let revision = response.header.unwrap().revision;
+        let next = self.request.start_revision;
         if response.created {
             self.request.start_revision = if next == 0 { revision + 1 } else { next };
             self.is_new = true;
@@ -69,7 +70,8 @@ impl WatchChecker {
                 format!("progress {revision} overtakes {}", changes(missed.as_slice()))
             })?;
             if response.events.is_empty() {
-                (self.bookmark, self.request.start_revision) = (revision, revision + 1);
+                self.bookmark = revision;
+                self.request.start_revision = revision + 1;
             }
         }
         Ok(())
@@ -92,10 +94,8 @@ impl WatchChecker {
     }
 
     fn check_events(&mut self, model: &Model, events: &[Event]) -> Result<(), Violation> {
-        let (next, mut last) = (
-            self.request.start_revision,
-            self.delivered.last().map_or(0, |(revision, _)| *revision),
-        );
+        let next = self.request.start_revision;
+        let mut last = self.delivered.last().map_or(0, |(revision, _)| *revision);
         for event in events {
             let KeyValue { mod_revision: revision, key, .. } = kv(event).clone();
             let describe =
@@ -139,7 +139,8 @@ impl WatchChecker {
                 expected.prev_kv.as_ref().filter(|_| self.request.prev_kv && !is_compacted);
             PrevKv.require(event.prev_kv.as_ref() == previous, describe)?;
         }
-        (self.request.start_revision, self.is_new) = (last + 1, false);
+        self.request.start_revision = last + 1;
+        self.is_new = false;
         Ok(())
     }
 
@@ -189,7 +190,8 @@ fn canary_each_property() {
         response
     };
     let run = |start_revision, responses: &[WatchResponse]| {
-        let (key, range_end) = ("a".into(), "c".into());
+        let key = "a".into();
+        let range_end = "c".into();
         let request = WatchCreateRequest {
             key,
             range_end,

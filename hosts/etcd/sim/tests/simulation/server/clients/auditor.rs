@@ -30,8 +30,8 @@ use crate::server::spec::RESERVED_LEASE;
 pub(crate) async fn run(client: &Client) {
     client.process.sleep(client.until_audit()).await;
     client.model(|model| model.is_calm = true);
-    let (members, revision) =
-        (client.process.remaining_members(), client.model(|it| it.latest().revision()));
+    let members = client.process.remaining_members();
+    let revision = client.model(|it| it.latest().revision());
     let chosen = client.pick(&members);
     client.set_pending(client.name(), Some("its rounds"));
     // A small quota has room for one round at a time.
@@ -91,8 +91,8 @@ fn is_cramped(client: &Client) -> bool {
 
 /// The `chosen` member also gets the steps that would take too long at each.
 async fn audit(client: &Client, member: MemberId, is_chosen: bool) {
-    let (who, failed) =
-        (format!("the audit of member {member}"), format!("its last round at {member}"));
+    let who = format!("the audit of member {member}");
+    let failed = format!("its last round at {member}");
     let last = Cell::new(None);
     let step = |what| {
         last.set(Some(what));
@@ -222,7 +222,8 @@ async fn election(
     [first, second]: [i64; 2],
     step: &impl Fn(&'static str),
 ) -> Option<()> {
-    let (client, mut observer) = (connection.client, Observer::new(connection, name));
+    let client = connection.client;
+    let mut observer = Observer::new(connection, name);
     let is_queued =
         || client.model(|model| model.latest().get(&election::key(name, second)).is_some());
     step("a free election");

@@ -126,7 +126,8 @@ impl Connection<'_> {
     pub(super) async fn proclaim(&self, leader: Option<LeaderKey>) -> Option<()> {
         let value = Vec::from(self.client.below(1_000).to_string());
         let txn = leader.as_ref().map(|leader| {
-            let (key, value) = (leader.key.clone(), value.clone());
+            let key = leader.key.clone();
+            let value = value.clone();
             let put = PutRequest { key, value, ignore_lease: true, ..PutRequest::default() };
             if_leads(leader, Request::RequestPut(put))
         });

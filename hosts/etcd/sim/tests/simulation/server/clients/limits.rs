@@ -83,7 +83,8 @@ async fn calls(connection: &Connection<'_>) -> Option<()> {
 
 /// A connection gets half of the bytes of a class.
 async fn received_bytes(client: &Client, member: MemberId) -> Option<()> {
-    let (half, mut held) = (MAX_RECEIVED_BYTES.get() / 2, Vec::<Held>::new());
+    let half = MAX_RECEIVED_BYTES.get() / 2;
+    let mut held = Vec::<Held>::new();
     let mut connection = Connection::open(client, member).await;
     if half > 1 << 15 || MAX_CALLS.get() < 4 || !connection.api.server.flags.serves_json {
         return Some(());
@@ -109,12 +110,11 @@ async fn unsent_bytes(client: &Client, member: MemberId) -> Option<()> {
     if limit > 1_024 {
         return Some(());
     }
-    let (connection, mut unread) = (Connection::try_open(client, member, 1).await?, Vec::new());
+    let connection = Connection::try_open(client, member, 1).await?;
+    let mut unread = Vec::new();
     // Their keys are empty, so they change nothing, and their errors take no room.
-    let (put, delete) = (
-        |prev_kv| PutRequest { prev_kv, ..PutRequest::default() },
-        |prev_kv| DeleteRangeRequest { prev_kv, ..DeleteRangeRequest::default() },
-    );
+    let put = |prev_kv| PutRequest { prev_kv, ..PutRequest::default() };
+    let delete = |prev_kv| DeleteRangeRequest { prev_kv, ..DeleteRangeRequest::default() };
     let txn = |operations: Vec<Operation>| {
         let failure = operations.into_iter().map(Into::into).collect();
         (TXN, TxnRequest { failure, ..TxnRequest::default() }.encode_to_vec())
@@ -172,8 +172,8 @@ async fn expect(
     refusal: Option<Code>,
 ) -> Option<()> {
     let status = connection.api.status_of(path, bytes).await?;
-    let (is_right, load) =
-        (is_shed(&status).then(|| status.code()) == refusal, connection.api.server.load.busy());
+    let is_right = is_shed(&status).then(|| status.code()) == refusal;
+    let load = connection.api.server.load.busy();
     connection.client.check(|_| {
         Limits.require(is_right, || {
             format!("with {load:?}, {path} should be refused by {refusal:?}, but got {status}")

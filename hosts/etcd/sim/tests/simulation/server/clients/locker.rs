@@ -20,7 +20,8 @@ pub(super) fn name(client: &Client) -> &'static [u8] {
 
 async fn contend(client: &Client) -> Option<()> {
     client.pause(2_500).await;
-    let (connection, name) = (Connection::any(client).await, name(client));
+    let connection = Connection::any(client).await;
+    let name = name(client);
     let lease = match client.below(12) {
         0 => 0,
         1 => 404,

@@ -43,7 +43,8 @@ impl Connection<'_> {
 
     /// Whether the member can serve linearizable reads, by any of the ways to ask.
     pub(super) async fn is_ready(&self) -> Option<bool> {
-        let (client, call) = (self.client, self.begin());
+        let client = self.client;
+        let call = self.begin();
         let is_ready = if client.one_in(3) {
             self.is_serving("readiness").await?
         } else {
@@ -83,7 +84,8 @@ impl Connection<'_> {
     /// The counters of calls can be checked only while the server `is_idle`.
     pub(super) async fn check_metrics(&self, is_idle: bool) -> Option<()> {
         if self.client.profile().has_metrics {
-            let (call, (_, text)) = (self.begin(), self.api.get("/metrics").await?);
+            let call = self.begin();
+            let (_, text) = self.api.get("/metrics").await?;
             let samples = Samples::parse(&text);
             self.excuse_removal();
             self.client.check(|model| metrics::gauges(model, &call, &samples));
@@ -106,8 +108,8 @@ impl Connection<'_> {
     /// Probes read the HTTP status, and scripts the body.
     async fn is_healthy(&self, path: &str) -> Option<bool> {
         let (status, text) = self.api.get(path).await?;
-        let (body, is_healthy) =
-            (serde_json::from_str::<Value>(&text).unwrap_or_default(), status == StatusCode::OK);
+        let body = serde_json::from_str::<Value>(&text).unwrap_or_default();
+        let is_healthy = status == StatusCode::OK;
         let is_right = body["health"] == (if is_healthy { "true" } else { "false" })
             && (body["reason"] == "") == is_healthy
             && (is_healthy || status == StatusCode::SERVICE_UNAVAILABLE);

@@ -77,7 +77,8 @@ async fn be_refused(client: &Client, handle: &Handle) {
 }
 
 async fn grant(connection: &Connection<'_>, handle: &Handle) -> Option<LeaseId> {
-    let (client, ttl) = (connection.client, Ttl::from_secs(3));
+    let client = connection.client;
+    let ttl = Ttl::from_secs(3);
     let request = client.one_in(2).then(|| RequestId(client.executor().random()));
     let grant = async || match request {
         Some(request) => handle.grant_once(request, ttl).await,
@@ -120,7 +121,8 @@ async fn within_quota<T>(
     needs: impl Fn(&KeySpace) -> Option<u64>,
     request: impl Future<Output = Result<T, CallError>>,
 ) -> Option<T> {
-    let (call, result) = (connection.begin(), request.await);
+    let call = connection.begin();
+    let result = request.await;
     let is_refused = result.as_ref().is_err_and(is_refusal);
     if is_refused || result.is_ok() {
         connection.client.check(|model| {
@@ -140,7 +142,8 @@ async fn within_quota<T>(
 
 /// A page has the first leases that etcd's clients see. Only the last page is not full.
 async fn list(connection: &Connection<'_>, handle: &Handle) -> Option<()> {
-    let (call, limit) = (connection.begin(), connection.client.pick(&[1, 2, 4, 100]));
+    let call = connection.begin();
+    let limit = connection.client.pick(&[1, 2, 4, 100]);
     let page = handle.leases(LeaseOrder::Id, None, limit).await.ok()?;
     let page = Vec::from_iter(page.iter().map(|it| it.record.id.get()));
     connection.client.check(|model| {

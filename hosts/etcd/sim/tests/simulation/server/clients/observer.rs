@@ -70,7 +70,8 @@ impl<'a> Observer<'a> {
     pub(super) async fn next(&mut self) -> Option<()> {
         let Self { connection, responses, checker } = self;
         let Some(response) = connection.disturb(responses.next()).await else { return Some(()) };
-        let (response, call) = (response.expect("it ends with an error"), connection.begin());
+        let response = response.expect("it ends with an error");
+        let call = connection.begin();
         connection.excuse_removal();
         connection.client.check(|model| match &response {
             Ok(response) => checker.check(model, response),

@@ -71,7 +71,8 @@ async fn compare_hashes(client: &Client) -> Option<()> {
 /// It reports the status at once, and then each change.
 async fn watch_health(connection: &Connection<'_>) -> Option<()> {
     use ServingStatus::{NotServing, ServiceUnknown, Serving};
-    let (client, mut last) = (connection.client, None);
+    let client = connection.client;
+    let mut last = None;
     let (service, possible) = client.pick(&[
         ("", &[Serving, NotServing][..]),
         ("readiness", &[Serving, NotServing]),
@@ -115,7 +116,8 @@ async fn move_leader(connection: &Connection<'_>) -> Option<()> {
 }
 
 async fn be_refused(connection: &Connection<'_>) -> Option<()> {
-    let (client, serves_admin) = (connection.client, connection.api.server.flags.serves_admin);
+    let client = connection.client;
+    let serves_admin = connection.api.server.flags.serves_admin;
     let admin = |code| if serves_admin { code } else { Code::PermissionDenied };
     let add = Method("etcdserverpb.Cluster/MemberAdd", &["cluster/member/add"]);
     match client.below(7) {

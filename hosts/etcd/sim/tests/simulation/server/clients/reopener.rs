@@ -32,7 +32,8 @@ pub(super) async fn run(client: &Client) {
 }
 
 pub(super) async fn reopen(client: &Client) {
-    let (member, replica) = (client.member(), Replica::new());
+    let member = client.member();
+    let replica = Replica::new();
     let Some(store) = client.process.reopen_store(member) else { return };
     let loaded = store.and_then(|store| {
         let mut store = KeyStore::new(with_tables(store), replica.clone());

@@ -101,7 +101,8 @@ impl<'a> WatchStream<'a> {
         let Self { connection, responses, checker, .. } = self;
         loop {
             let Some(response) = connection.disturb(responses.next()).await else { continue };
-            let (response, call) = (response.expect("it ends with an error"), connection.begin());
+            let response = response.expect("it ends with an error");
+            let call = connection.begin();
             connection.excuse_removal();
             connection.client.check(|model| match &response {
                 Ok(response) => checker.check(model, response),

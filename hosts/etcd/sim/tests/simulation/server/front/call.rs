@@ -54,7 +54,8 @@ impl Front {
         request: &impl Message,
         timeout: Option<Duration>,
     ) -> Replies<R> {
-        let (message, descriptor) = (request.encode_to_vec(), descriptor(method));
+        let message = request.encode_to_vec();
+        let descriptor = descriptor(method);
         let limit = self.server.settings.limits.request_bytes + MESSAGE_OVERHEAD_BYTES.get();
         let encoding = match self.draw_encoding(method) {
             // It can grow a message beyond the limit.
@@ -62,7 +63,8 @@ impl Front {
             encoding @ (Encoding::Grpc | Encoding::Gzip | Encoding::Json(_)) => encoding,
         };
         let mut bytes = encode(encoding, &descriptor, &message);
-        let (is_too_large, mut route) = (message.len() > limit, Route::Http2);
+        let is_too_large = message.len() > limit;
+        let mut route = Route::Http2;
         let mut sent = self.describe(method, descriptor, encoding, is_too_large);
         if let Encoding::Json(_) = encoding {
             sent.is_too_large = bytes.trim_ascii().len() > limit / 2 * 3;
@@ -82,7 +84,8 @@ impl Front {
         method: Method,
         requests: impl Stream<Item = Q> + Send + 'static,
     ) -> Replies<R> {
-        let (encoding, descriptor) = (self.draw_encoding(method), descriptor(method));
+        let encoding = self.draw_encoding(method);
+        let descriptor = descriptor(method);
         let sent = self.describe(method, descriptor.clone(), encoding, false);
         let requests = requests.map(move |it| encode(encoding, &descriptor, &it.encode_to_vec()));
         decode(self.exchange(method, sent, Route::Http2, None, requests.boxed()))
@@ -121,8 +124,8 @@ impl Front {
         let client = &self.client;
         let (mut request, has_leader) = match sent.encoding {
             Encoding::Json(_) => {
-                let (version, path) =
-                    (client.pick(&["v3", "v3", "v3beta"]), client.pick(json_paths));
+                let version = client.pick(&["v3", "v3", "v3beta"]);
+                let path = client.pick(json_paths);
                 (
                     Request::post(format!("http://member/{version}/{path}")),
                     "grpc-metadata-hasleader",
@@ -153,8 +156,8 @@ impl Front {
             let rest = (cut < first.len()).then(|| first.split_off(cut));
             stream::iter([first].into_iter().chain(rest))
         });
-        let (response, front) =
-            (self.send(request.body(body(chunks)).unwrap(), route), self.clone());
+        let response = self.send(request.body(body(chunks)).unwrap(), route);
+        let front = self.clone();
         let responses = async move {
             let reader = Reader::new(front, sent, response.await.ok_or_else(status::unknown)?)?;
             Ok(stream::try_unfold(reader, |mut it| async move {

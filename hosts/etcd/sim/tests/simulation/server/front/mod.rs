@@ -54,7 +54,9 @@ impl Front {
         http.initial_stream_window_size(window);
         let (sender, connection) = http.handshake(TokioIo::new(stream)).await.ok()?;
         tokio::spawn(connection);
-        let (client, requires_leader, has_deadlines) = (client.clone(), false, false);
+        let client = client.clone();
+        let requires_leader = false;
+        let has_deadlines = false;
         Some(Self { client, process, server, sender, requires_leader, has_deadlines })
     }
 
@@ -64,7 +66,8 @@ impl Front {
         request: Request<Body>,
         route: Route,
     ) -> LocalBoxFuture<'static, Option<Response<Incoming>>> {
-        let (client, process) = (self.client.clone(), self.process);
+        let client = self.client.clone();
+        let process = self.process;
         client.model(|model| model.process_mut(process).traffic.requests += 1);
         let Route::Http1(port) = route else {
             return self.sender.clone().send_request(request).map(Result::ok).boxed_local();

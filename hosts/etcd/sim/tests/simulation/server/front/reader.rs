@@ -74,7 +74,8 @@ impl Reader {
     fn take_grpc(&mut self) -> Option<Bytes> {
         let end = 5 + self.buffer.get(1..5)?.get_u32() as usize;
         let mut frame = (self.buffer.len() >= end).then(|| self.buffer.split_to(end))?;
-        let (message, is_compressed) = (frame.split_off(5).freeze(), frame[0] == 1);
+        let message = frame.split_off(5).freeze();
+        let is_compressed = frame[0] == 1;
         self.require(is_compressed == (self.sent.encoding == Encoding::Gzip), &frame);
         if !is_compressed {
             return Some(message);
@@ -87,7 +88,8 @@ impl Reader {
     fn take_json(&mut self) -> Result<Option<Bytes>, Status> {
         let mut values = serde_json::Deserializer::from_slice(&self.buffer).into_iter::<Value>();
         let Some(Ok(value)) = values.next() else { return Ok(None) };
-        let (end, is_ok) = (values.byte_offset(), self.http_status == StatusCode::OK);
+        let end = values.byte_offset();
+        let is_ok = self.http_status == StatusCode::OK;
         self.buffer.advance(end);
         if let Some(error) = if is_ok { value.get("error") } else { Some(&value) } {
             let code = error["code"].as_i64().expect("an error has a code, and no HTTP status 200");
@@ -107,8 +109,8 @@ impl Reader {
     }
 
     fn check_message(&self, message: &Bytes) {
-        let (Front { client, process, .. }, Sent { path, method, known, .. }) =
-            (&self.front, &self.sent);
+        let Front { client, process, .. } = &self.front;
+        let Sent { path, method, known, .. } = &self.sent;
         client.check(|_| {
             Limits.require(!self.sent.is_too_large, || format!("{path} takes too large a message"))
         });

@@ -151,7 +151,8 @@ impl KeySpace {
                 return Err(Error::FutureRevision);
             }
             Kind::Compact(it) => {
-                (self.compacted, self.compacted_on_request) = (it.revision, it.revision);
+                self.compacted = it.revision;
+                self.compacted_on_request = it.revision;
             }
             Kind::Publish(publish) => {
                 if self.cluster_id == 0 {
@@ -173,7 +174,8 @@ impl KeySpace {
     }
 
     fn write(&mut self, txn: &TxnRequest, quota: u64) -> Result<TxnResponse, Error> {
-        let (mut run, before) = (Run::new(self, WRITE_BYTES.get()), self.live_bytes());
+        let mut run = Run::new(self, WRITE_BYTES.get());
+        let before = self.live_bytes();
         let mut result = run.txn(txn);
         let next = run.into_revision();
         let growth =
@@ -181,7 +183,8 @@ impl KeySpace {
         if result.is_ok() && growth > 0 {
             self.refused_at = None;
             if !self.has_room(growth, quota) {
-                (self.refusals, self.refused_at) = (self.refusals + 1, Some(before));
+                self.refusals = self.refusals + 1;
+                self.refused_at = Some(before);
                 result = Err(Error::NoSpace);
             }
         }

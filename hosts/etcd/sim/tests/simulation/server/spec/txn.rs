@@ -41,7 +41,8 @@ impl<'a> Run<'a> {
     }
 
     pub(super) fn txn(&mut self, txn: &'a TxnRequest) -> Result<TxnResponse, Error> {
-        let (mut outcomes, mut operations) = (VecDeque::new(), Vec::new());
+        let mut outcomes = VecDeque::new();
+        let mut operations = Vec::new();
         self.choose(txn, &mut outcomes, &mut operations)?;
         for operation in &operations {
             let Request::RequestPut(put) = operation else { continue };
@@ -66,7 +67,8 @@ impl<'a> Run<'a> {
     /// Returns the deleted keys.
     pub(super) fn delete(&mut self, matches: impl Fn(&KeyValue) -> bool) -> Vec<KeyValue> {
         let deleted = self.next.keys.extract_if(.., |_, kv| matches(kv)).map(|(_, kv)| kv);
-        let (deleted, mod_revision) = (Vec::from_iter(deleted), self.before.revision() + 1);
+        let deleted = Vec::from_iter(deleted);
+        let mod_revision = self.before.revision() + 1;
         for KeyValue { key, .. } in &deleted {
             let kv = KeyValue { key: key.clone(), mod_revision, ..KeyValue::default() };
             self.record(EventType::Delete, kv);
@@ -118,7 +120,8 @@ impl<'a> Run<'a> {
         txn: &'a TxnRequest,
         outcomes: &mut VecDeque<bool>,
     ) -> Result<TxnResponse, Error> {
-        let (succeeded, mut responses) = (outcomes.pop_front().unwrap(), Vec::new());
+        let succeeded = outcomes.pop_front().unwrap();
+        let mut responses = Vec::new();
         for request in requests(txn, succeeded) {
             let response = match request {
                 Request::RequestRange(range) => Response::ResponseRange(self.range(range)?),
@@ -181,15 +184,16 @@ impl<'a> Run<'a> {
     }
 
     fn put(&mut self, put: &'a PutRequest) -> Result<PutResponse, Error> {
-        let (previous, revision) =
-            (self.next.keys.get(&put.key).cloned(), self.before.revision() + 1);
+        let previous = self.next.keys.get(&put.key).cloned();
+        let revision = self.before.revision() + 1;
         if previous.is_none() && (put.ignore_value || put.ignore_lease) {
             return Err(Error::KeyNotFound);
         }
         let created =
             KeyValue { key: put.key.clone(), create_revision: revision, ..Default::default() };
         let mut kv = previous.clone().unwrap_or(created);
-        (kv.mod_revision, kv.version) = (revision, kv.version + 1);
+        kv.mod_revision = revision;
+        kv.version += 1;
         if !put.ignore_value {
             kv.value.clone_from(&put.value);
         }

@@ -9,7 +9,8 @@ use super::contains;
 
 /// Every error that applies. The response may be any of them.
 pub(crate) fn defects(txn: &TxnRequest, limits: &NodeLimits) -> Vec<Error> {
-    let (mut found, mut total) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut total = 0;
     let mut note = |applies: bool, error| found.extend(applies.then_some(error));
     // Each with its depth, and the longest lists of the levels above.
     let mut levels = vec![(txn, 1, 0)];
