@@ -73,23 +73,26 @@ pub use self::transport::tls::Tls;
 /// The version of redb whose types appear in this crate's API.
 pub use redb;
 
-/// What `lessor-sim` needs to run this crate on a simulated machine. Not a stable API.
+/// What `lessor-sim` and our programs need to run a member on a real or a simulated machine. Not a stable API.
 #[doc(hidden)]
-pub mod simulation {
+pub mod machine {
     pub use crate::codec::to_oldest_protocol;
+    pub use crate::open::open_on;
     pub use crate::peer::{SavedLog, Stats};
-    pub use crate::recovery::detach;
+    pub use crate::recovery::{Recovery, detach};
     pub use crate::remote::client::start_client;
     pub use crate::startup::{Server, Startup};
     pub use crate::storage::backend::StreamingBackend;
-    pub use crate::storage::backup::strip_log;
+    pub use crate::storage::backup::{BackupSource, strip_log};
     pub use crate::storage::disk::saved_starts;
     pub use crate::storage::files::FileSystem;
-    pub use crate::storage::journal_file::BesideStore;
+    pub use crate::storage::journal_file::{BesideStore, reject_orphaned_journal};
     pub use crate::storage::snapshot::Spools;
     pub use crate::transport::activity::Activity;
     pub use crate::transport::describe::{StreamDescriber, describe_message};
-    pub use crate::transport::platform::{ByteStream, Callback, Listener, Platform, Stream};
+    pub use crate::transport::platform::{
+        ByteStream, Callback, Listener, Platform, Stream, TokioPlatform,
+    };
 }
 
 /// For serving remote clients from another engine than a member's own handle. Not a stable API.
@@ -97,16 +100,6 @@ pub mod simulation {
 pub mod serving {
     pub use crate::remote::listener::ClientPort;
     pub use crate::remote::server::{ClientServer, Engine, Outcome};
-}
-
-/// How our programs open and recover a member, on the real machine or a simulated one. Not a stable API.
-#[doc(hidden)]
-pub mod machine {
-    pub use crate::open::open_on;
-    pub use crate::recovery::Recovery;
-    pub use crate::storage::backup::BackupSource;
-    pub use crate::storage::journal_file::reject_orphaned_journal;
-    pub use crate::transport::platform::TokioPlatform;
 }
 
 /// What `lessor-server` shares with this crate. Not a stable API.

@@ -5,7 +5,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use super::pinned::Pinned;
-use super::platform::{Milestone, Platform, Task};
+use super::platform::{ExecutorPlatform, Milestone, Task};
 use super::runtime::Runtime;
 use super::suspend::SuspendAware;
 use crate::Instant;
@@ -15,7 +15,7 @@ use crate::Instant;
 /// In production these are the current tokio runtime's and the system's, and the clock counts system suspend as
 /// [`keep_alive`](super::Handle::keep_alive) does. Under the simulator they are those of a simulated process.
 #[derive(Clone)]
-pub struct Executor(pub(super) Arc<dyn Platform>);
+pub struct Executor(pub(super) Arc<dyn ExecutorPlatform>);
 
 impl Executor {
     pub(super) fn tokio() -> Self {
@@ -99,7 +99,7 @@ impl Runtime for Timer {
         std::future::ready(work())
     }
 
-    fn simulated_platform(&self) -> Option<Arc<dyn Platform>> {
+    fn simulated_platform(&self) -> Option<Arc<dyn ExecutorPlatform>> {
         Some(self.0.0.clone())
     }
 }
@@ -107,7 +107,7 @@ impl Runtime for Timer {
 /// Lazy, because an engine on another runtime may have no system clock.
 struct Tokio(LazyLock<SuspendAware>);
 
-impl Platform for Tokio {
+impl ExecutorPlatform for Tokio {
     fn now(&self) -> Instant {
         self.0.now()
     }

@@ -4,21 +4,21 @@ use std::sync::Arc;
 
 use tokio::runtime::Handle;
 
-use super::platform::{Platform, Task};
+use super::platform::{ExecutorPlatform, Task};
 use crate::Instant;
 
 pub(super) struct Pinned {
-    platform: Arc<dyn Platform>,
+    platform: Arc<dyn ExecutorPlatform>,
     runtime: Handle,
 }
 
 impl Pinned {
-    pub(super) fn new(platform: Arc<dyn Platform>, runtime: Handle) -> Self {
+    pub(super) fn new(platform: Arc<dyn ExecutorPlatform>, runtime: Handle) -> Self {
         Self { platform, runtime }
     }
 }
 
-impl Platform for Pinned {
+impl ExecutorPlatform for Pinned {
     fn now(&self) -> Instant {
         self.platform.now()
     }

@@ -5,7 +5,7 @@ use std::pin::Pin;
 use crate::{Instant, Item, LogIndex};
 
 /// What an executor runs on.
-pub trait Platform: Send + Sync {
+pub trait ExecutorPlatform: Send + Sync {
     /// Reads the clock.
     fn now(&self) -> Instant;
     /// Must not return early.

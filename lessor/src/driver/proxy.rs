@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 use super::call::Call;
 use super::executor::Timer;
 use super::handle::{self, DriverSide};
-use super::platform::Platform;
+use super::platform::ExecutorPlatform;
 pub use super::watch::Subscription;
 pub use super::watchers::{QUEUES, Scope, Watcher};
 use super::{Executor, Handle, Rejection, TokioRuntime};
@@ -38,7 +38,7 @@ pub type CauseSender = Option<oneshot::Sender<Rejection>>;
 
 impl Proxy {
     /// A proxy and its handle, which runs on tokio unless it gets a simulated platform.
-    pub fn new(simulated: Option<Arc<dyn Platform>>) -> (Self, Handle) {
+    pub fn new(simulated: Option<Arc<dyn ExecutorPlatform>>) -> (Self, Handle) {
         let (handle, side) = match simulated {
             Some(platform) => handle::handle(usize::MAX, &Arc::new(Timer(Executor(platform)))),
             None => handle::handle(usize::MAX, &Arc::new(TokioRuntime::new())),

@@ -4,7 +4,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::platform::Platform;
+use super::platform::ExecutorPlatform;
 use crate::Instant;
 
 /// The async runtime of a driver.
@@ -65,7 +65,7 @@ pub trait Runtime: Send + Sync + 'static {
 
     /// What the handles of a driver on this runtime use in place of tokio.
     #[doc(hidden)]
-    fn simulated_platform(&self) -> Option<Arc<dyn Platform>> {
+    fn simulated_platform(&self) -> Option<Arc<dyn ExecutorPlatform>> {
         None
     }
 }

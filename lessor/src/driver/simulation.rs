@@ -1,4 +1,4 @@
 //! What `lessor-sim` replaces below a handle. Not a stable API.
 
-pub use super::platform::{Milestone, Platform, Task};
+pub use super::platform::{ExecutorPlatform, Milestone, Task};
 pub use super::watchers::QUEUES;

@@ -9,7 +9,7 @@ use lessor::{
     Change, Command, Item, LeaseId, LeaseOrder, MemberId, MemberInput, Output, Request, Role, Term,
     Ttl,
 };
-use lessor_raft::simulation::Activity;
+use lessor_raft::machine::Activity;
 
 use super::injector::{Context, Effect, Injector};
 use crate::judge::{Event, Kind};

@@ -17,7 +17,7 @@ pub struct SimRuntime {
     pub(super) member: MemberId,
 }
 
-impl simulation::Platform for SimRuntime {
+impl simulation::ExecutorPlatform for SimRuntime {
     fn now(&self) -> Instant {
         Runtime::now(self)
     }
@@ -36,7 +36,7 @@ impl simulation::Platform for SimRuntime {
 }
 
 impl Runtime for SimRuntime {
-    fn simulated_platform(&self) -> Option<Arc<dyn simulation::Platform>> {
+    fn simulated_platform(&self) -> Option<Arc<dyn simulation::ExecutorPlatform>> {
         Some(Arc::new(self.clone()))
     }
 

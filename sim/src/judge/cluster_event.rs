@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use lessor::backend::Stored;
 use lessor::{LogIndex, MemberId, Request, Term};
-use lessor_raft::simulation::Stats;
+use lessor_raft::machine::Stats;
 use lessor_raft::{GroupError, Remedy, Roster, Status};
 
 use crate::model::State;

@@ -4,7 +4,7 @@ use std::io::{self, Read as _};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use lessor_raft::simulation::FileSystem;
+use lessor_raft::machine::FileSystem;
 
 pub(crate) const STORE: &str = "lessor.redb";
 pub(crate) const JOURNAL: &str = "lessor.redb.journal";

@@ -9,8 +9,8 @@ use lessor::MemberId;
 use lessor::driver::Handle;
 use lessor_etcd::{Node, Replica, Settings};
 use lessor_raft::Group;
+use lessor_raft::machine;
 use lessor_raft::machine::BackupSource;
-use lessor_raft::simulation;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Semaphore;
 

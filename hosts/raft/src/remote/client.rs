@@ -123,7 +123,7 @@ pub async fn connect_with(config: ClientConfig) -> Result<Handle, ConnectError> 
 pub fn start_client(
     config: ClientConfig,
     platform: &Arc<dyn Platform>,
-    simulated: Option<Arc<dyn simulation::Platform>>,
+    simulated: Option<Arc<dyn simulation::ExecutorPlatform>>,
 ) -> (Handle, oneshot::Receiver<Result<(), ConnectError>>) {
     let ClientConfig { addresses, group, security, request_timeout } = config;
     let (proxy, handle) = Proxy::new(simulated);

@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use futures_util::future::{AbortHandle, BoxFuture, abortable};
 use futures_util::stream::{self, BoxStream, StreamExt as _};
-use lessor::driver::simulation::Platform as ExecutorPlatform;
+use lessor::driver::simulation::ExecutorPlatform;
 use lessor::driver::{Runtime, TokioRuntime};
 use lessor::{Instant, Request};
 use tokio::io::{AsyncRead, AsyncWrite};

@@ -11,9 +11,9 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt as _};
 use lessor::Instant;
-use lessor::driver::simulation::Platform as Executor;
+use lessor::driver::simulation::ExecutorPlatform;
 use lessor::driver::{Runtime as _, TokioRuntime};
-use lessor_raft::simulation::{Callback, FileSystem, Listener, Platform, Stream};
+use lessor_raft::machine::{Callback, FileSystem, Listener, Platform, Stream};
 use tokio::sync::{Notify, mpsc};
 
 use super::addresses::split;
@@ -252,7 +252,7 @@ impl Platform for Process {
         config.with_hash_key(u128::from(self.random())).with_id_salt(self.random())
     }
 
-    fn executor(&self) -> Option<Arc<dyn Executor>> {
+    fn executor(&self) -> Option<Arc<dyn ExecutorPlatform>> {
         Some(Arc::new(self.clone()))
     }
 
@@ -261,7 +261,7 @@ impl Platform for Process {
     }
 }
 
-impl Executor for Process {
+impl ExecutorPlatform for Process {
     fn now(&self) -> Instant {
         self.clock.now()
     }

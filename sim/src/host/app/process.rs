@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::task::{Poll, ready};
 use std::time::Duration;
 
-use lessor::driver::simulation::{Milestone, Platform, Task};
+use lessor::driver::simulation::{ExecutorPlatform, Milestone, Task};
 use lessor::{Instant, LeaseId};
 use tokio::sync::{Notify, Semaphore};
 
@@ -248,7 +248,7 @@ impl Process {
     }
 }
 
-impl Platform for Process {
+impl ExecutorPlatform for Process {
     fn now(&self) -> Instant {
         // Virtual time stands still during a poll, so such a loop would hang the test.
         assert!(

@@ -10,11 +10,11 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt as _};
 use lessor::backend::{BackendError, RedbBackend};
 use lessor::driver::proxy::{Proxy, ProxyCall, REFUSED, Responder};
-use lessor::driver::simulation::{Platform, Task};
+use lessor::driver::simulation::{ExecutorPlatform, Task};
 use lessor::driver::{Handle, Rejection, RejectionKind, WeakHandle};
 use lessor::{Instant, MemberId, Request};
 use lessor_raft::Group;
-use lessor_raft::simulation::{Callback, FileSystem, Listener, Platform as _, Stream};
+use lessor_raft::machine::{Callback, FileSystem, Listener, Platform, Stream};
 use madsim::runtime::NodeHandle;
 use tokio::io::DuplexStream;
 use tokio::sync::{Notify, Semaphore, mpsc};
@@ -71,7 +71,7 @@ pub struct Machine {
 impl Machine {
     /// The clock, tasks and random numbers of the member's process, for further handles.
     #[must_use]
-    pub fn executor(&self) -> Arc<dyn Platform> {
+    pub fn executor(&self) -> Arc<dyn ExecutorPlatform> {
         Arc::new(self.process.clone())
     }
 
@@ -134,7 +134,7 @@ impl Machine {
 }
 
 /// The member's own platform, with the tasks and timers of the program's tokio runtime.
-impl lessor_raft::simulation::Platform for Machine {
+impl Platform for Machine {
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Stream>> {
         Box::pin(async move {
             let socket = self.process.platform.connect(address).await?;
@@ -347,7 +347,7 @@ impl MemberProcess {
     }
 }
 
-impl Platform for MemberProcess {
+impl ExecutorPlatform for MemberProcess {
     fn now(&self) -> Instant {
         self.runtime.now()
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use lessor::MemberId;
-use lessor_raft::simulation::saved_starts;
+use lessor_raft::machine::saved_starts;
 
 use crate::env::disk::{FaultyDisk, Fuse, FuseAt};
 use crate::env::journal::last_record_offset;

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use lessor_etcd::proto::etcdserverpb::Member;
 use lessor_etcd::{Settings, with_tables};
+use lessor_raft::machine::Platform;
 use lessor_raft::pem::PemFile;
-use lessor_raft::simulation::Platform;
 use lessor_raft::{ClientListener, Security, Tls, member_id};
 
 use super::flags::{Args, ClusterState, CompactionMode, duration};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lessor::Ttl;
-use lessor::driver::simulation::Platform as _;
+use lessor::driver::simulation::ExecutorPlatform as _;
 use lessor_etcd::proto::etcdserverpb::{PutRequest, RangeRequest};
 use lessor_server::embedded::Started;
 use tokio::time::{sleep, timeout};

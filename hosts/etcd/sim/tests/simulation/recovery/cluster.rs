@@ -4,8 +4,7 @@
 use std::sync::Arc;
 
 use lessor::{LogIndex, MemberId};
-use lessor_raft::machine::Recovery;
-use lessor_raft::simulation::Platform as _;
+use lessor_raft::machine::{Platform as _, Recovery};
 use lessor_raft::{Admin, OpenError, Roster, Security};
 use tokio::time::sleep;
 

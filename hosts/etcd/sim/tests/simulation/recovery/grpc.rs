@@ -6,7 +6,7 @@ use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::http2::handshake;
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use lessor_raft::simulation::Platform as _;
+use lessor_raft::machine::Platform as _;
 use lessor_sim::machine::Volume;
 use prost::Message;
 use tonic::{Code, Status};

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::{Arc, Mutex, OnceLock};
 
-use lessor_raft::simulation::Platform as _;
+use lessor_raft::machine::Platform as _;
 use lessor_server::embedded::{self, Options, Started, no_connections};
 use lessor_sim::machine::{self, Host, Interruption, Volume};
 use tokio::sync::Notify;

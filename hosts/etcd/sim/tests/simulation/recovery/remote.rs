@@ -7,7 +7,7 @@ use lessor::driver::proxy::REFUSED;
 use lessor::driver::{CallError, Handle, Watch, WatchEvent};
 use lessor_raft::ClientConfig;
 use lessor_raft::knobs::refusing::CLIENT_WATCHES;
-use lessor_raft::simulation::{Platform, start_client};
+use lessor_raft::machine::{Platform, start_client};
 use lessor_sim::machine::{Process, Volume};
 
 use super::cluster::Cluster;

@@ -10,7 +10,7 @@ use lessor::driver::proxy::REFUSED;
 use lessor::driver::{CallError, Handle};
 use lessor::{HostCommand, LeaseId, LeaseOrder, RequestId, Ttl};
 use lessor_raft::ClientConfig;
-use lessor_raft::simulation::{Callback, FileSystem, Listener, Platform, Stream, start_client};
+use lessor_raft::machine::{Callback, FileSystem, Listener, Platform, Stream, start_client};
 
 use crate::server::client::Client;
 use crate::server::connection::Connection;
