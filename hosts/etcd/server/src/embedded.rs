@@ -18,7 +18,7 @@ use crate::config::Config;
 pub use crate::connection::{Handler, Interceptor};
 use crate::engine::Engine;
 use crate::service::{Process, Service};
-use crate::{connection, serving};
+use crate::{connection, lifecycle};
 
 /// A running member whose store is a `KeyStore`.
 pub struct Member {
@@ -130,7 +130,7 @@ pub async fn run<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
     };
     let accept = |service| accept(listeners, connections, service);
     let ended =
-        serving::run(config, engine, process, permits.clone(), accept, on_engine, terminated);
+        lifecycle::run(config, engine, process, permits.clone(), accept, on_engine, terminated);
     ended.await.map_err(|failure| failure.message)
 }
 

@@ -11,8 +11,6 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 pub use self::program::main;
 
 mod admission;
-mod budget;
-mod class;
 mod compactor;
 mod config;
 mod connection;
@@ -35,7 +33,6 @@ mod revision;
 mod rpc;
 mod series;
 mod service;
-mod serving;
 mod status;
 mod url;
 

@@ -1,27 +1,87 @@
-//! Starts a member from its data directory, and stops it. The program and the recovery simulation both run this.
+//! A server's life from its data directory to its exit, on a real machine or a simulated one.
 
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 
 use lessor::LogIndex;
 use lessor_etcd::{KeyStore, Replica, with_tables};
 use lessor_raft::MemberState;
 use lessor_raft::machine::{Recovery, reject_orphaned_journal};
+use tokio::sync::{Semaphore, mpsc};
+use tokio::time::sleep;
 use tracing::{info, warn};
 
 use crate::config::Config;
 use crate::data_dir::{FORCED, JOURNAL, REMOVED, STORE};
 use crate::engine::{Engine, Rejected, open_failure};
-use crate::service::{Process, Service};
-use crate::{Failure, identity};
+use crate::service::{Defragmented, Process, STREAM_CLOSE_GRACE, Service};
+use crate::{Failure, defrag, identity, monitor, native};
 
-pub(crate) struct Running {
-    pub(crate) service: Arc<Service>,
-    /// Whether this start has created the store.
-    is_new: bool,
+/// Opens the data directory, unless another program has `opened` the engine. `accept` serves the listeners, and ends the
+/// server if it returns. `permits` limits the connections of clients in any protocol. `on_engine` is called whenever an
+/// engine has started.
+pub(crate) async fn run<A: Future<Output = ()>>(
+    mut config: Config,
+    opened: Option<Engine>,
+    process: Process,
+    permits: Arc<Semaphore>,
+    accept: impl FnOnce(Arc<Service>) -> A,
+    on_engine: impl FnMut(&Arc<Service>),
+    terminated: impl Future<Output = ()>,
+) -> Result<(), Failure> {
+    let mut terminated = pin!(terminated);
+    if opened.is_none() {
+        tokio::select! {
+            biased;
+            () = &mut terminated => return Ok(()),
+            prepared = prepare(&mut config) => prepared?,
+        }
+    }
+    let native_port = native::bind(&config, permits).await?;
+    let (sender, defragmentations) = mpsc::unbounded_channel();
+    let running = match opened {
+        Some(engine) => Running::attach(config, engine, process).await?,
+        None => {
+            Running::open(config, Process { defragmentations: Some(sender), ..process }).await?
+        }
+    };
+    native::spawn(native_port, &running.service);
+    let ended = tokio::select! {
+        biased;
+        ended = run_engines(&running.service, defragmentations, on_engine, terminated) => ended,
+        () = accept(running.service.clone()) => Ok(()),
+    };
+    let stopped = running.stop(ended).await;
+    sleep(STREAM_CLOSE_GRACE).await;
+    stopped
+}
+
+/// Returns when the server is to exit. A defragmentation restarts the engine, while the listeners stay.
+async fn run_engines(
+    service: &Arc<Service>,
+    mut defragmentations: mpsc::UnboundedReceiver<Defragmented>,
+    mut on_engine: impl FnMut(&Arc<Service>),
+    mut terminated: Pin<&mut impl Future<Output = ()>>,
+) -> Result<(), Failure> {
+    loop {
+        let engine = service.engine();
+        on_engine(service);
+        let reply = tokio::select! {
+            biased;
+            () = &mut terminated => break,
+            ended = monitor::run(service, &engine) => return ended,
+            Some(reply) = defragmentations.recv() => reply,
+        };
+        let result = defrag::run(service).await?.inspect_err(|error| warn!("{error}"));
+        // The client may have left.
+        let _ = reply.send(result);
+    }
+    info!("shutting down");
+    Ok(())
 }
 
 /// Readies the data directory, and finds the member's ID. That may wait for a peer, and can be cancelled.
-pub(crate) async fn prepare(config: &mut Config) -> Result<(), Failure> {
+async fn prepare(config: &mut Config) -> Result<(), Failure> {
     let directory = &config.data_dir;
     directory.files.create_directory(&directory.path).map_err(|error| {
         format!("cannot create {}: {error}; set --data-dir", directory.path.display())
@@ -52,8 +112,14 @@ fn force_new_cluster(config: &Config) -> Result<(), String> {
     Ok(())
 }
 
+struct Running {
+    service: Arc<Service>,
+    /// Whether this start has created the store.
+    is_new: bool,
+}
+
 impl Running {
-    pub(crate) async fn open(config: Config, process: Process) -> Result<Self, Failure> {
+    async fn open(config: Config, process: Process) -> Result<Self, Failure> {
         let is_new = !config.data_dir.has(STORE)?;
         if !config.forces_new_cluster {
             // Only the store needs to be writable.
@@ -87,17 +153,13 @@ impl Running {
     }
 
     /// Serves an engine that another program has opened. The server then has no data directory.
-    pub(crate) async fn attach(
-        config: Config,
-        engine: Engine,
-        process: Process,
-    ) -> Result<Self, Failure> {
+    async fn attach(config: Config, engine: Engine, process: Process) -> Result<Self, Failure> {
         let status = engine.group.status().await.map_err(|error| error.to_string())?;
         Ok(Self { service: Arc::new(Service::new(config, engine, status, process)), is_new: false })
     }
 
     /// `ended` is why it stops. An error of the engine takes precedence.
-    pub(crate) async fn stop(&self, ended: Result<(), Failure>) -> Result<(), Failure> {
+    async fn stop(&self, ended: Result<(), Failure>) -> Result<(), Failure> {
         let service = &self.service;
         let directory = &self.service.config.data_dir;
         let stopped = service.stop().await;

@@ -16,8 +16,8 @@ use tokio::sync::{Notify, RwLock, Semaphore, mpsc, oneshot};
 use tonic::body::Body;
 
 use crate::admission::Admission;
-use crate::budget::Budget;
-use crate::class::Class;
+use crate::admission::budget::Budget;
+use crate::admission::class::Class;
 use crate::config::Config;
 use crate::engine::Engine;
 use crate::machine::{Machine, SimulatedMachine};

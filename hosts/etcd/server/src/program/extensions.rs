@@ -11,7 +11,7 @@ use tonic::body::Body;
 
 use super::metrics::{self, Metrics};
 use super::{json, snapshot};
-use crate::budget::Budget;
+use crate::admission::budget::Budget;
 use crate::machine::Machine;
 use crate::series::Statistics;
 use crate::service::{Extensions, Process, Service, SnapshotChunks};

@@ -17,8 +17,8 @@ use serde_json::json;
 use tonic::Status;
 use tonic::body::Body;
 
-use crate::budget::Budget;
-use crate::class::Class;
+use crate::admission::budget::Budget;
+use crate::admission::class::Class;
 use crate::knobs::INLINE_JSON_BYTES;
 use crate::rpc::call::Call;
 use crate::rpc::handler::Method;
@@ -28,7 +28,8 @@ use crate::service::Service;
 use crate::status::{too_large, unimplemented};
 
 static SCHEMA: LazyLock<DescriptorPool> = LazyLock::new(|| {
-    DescriptorPool::decode(lessor_etcd::proto::DESCRIPTORS).expect("the build has checked it")
+    DescriptorPool::decode(lessor_etcd::proto::DESCRIPTORS)
+        .expect("the descriptors are generated with the messages")
 });
 
 pub(crate) fn load_schema() {

@@ -13,7 +13,7 @@ use self::real_machine::RealMachine;
 use self::tls::Certificates;
 use crate::config::Config;
 use crate::service::Service;
-use crate::{Failure, serving};
+use crate::{Failure, lifecycle};
 
 mod config;
 mod extensions;
@@ -79,7 +79,7 @@ async fn run(
         }
     };
     let process = extensions::process(Arc::new(RealMachine { logs }), metrics);
-    serving::run(config, None, process, permits, accept, |_| {}, terminated).await
+    lifecycle::run(config, None, process, permits, accept, |_| {}, terminated).await
 }
 
 #[cfg(unix)]

@@ -15,8 +15,8 @@ use tonic::body::Body;
 
 use super::handler::{Context, Method, Requests, Responses, Shape, until};
 use crate::admission::Permit;
-use crate::budget::Budget;
-use crate::class::Class;
+use crate::admission::budget::Budget;
+use crate::admission::class::Class;
 use crate::knobs::{MAX_STREAMED_BYTES, MESSAGE_OVERHEAD_BYTES};
 use crate::service::Service;
 use crate::status::status;

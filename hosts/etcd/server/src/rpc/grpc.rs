@@ -16,7 +16,7 @@ use tonic::{Code, Status, Streaming};
 use super::call::Call;
 use super::handler::Responses;
 use super::methods::METHODS;
-use crate::budget::Budget;
+use crate::admission::budget::Budget;
 use crate::service::Service;
 use crate::status::{too_large, unimplemented};
 

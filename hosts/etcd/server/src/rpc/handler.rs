@@ -8,8 +8,8 @@ use futures_util::stream::{self, BoxStream};
 use futures_util::{FutureExt as _, StreamExt as _};
 use tonic::Status;
 
-use crate::budget::Budget;
-use crate::class::Class;
+use crate::admission::budget::Budget;
+use crate::admission::class::Class;
 use crate::engine::Engine;
 use crate::service::Service;
 

@@ -15,8 +15,8 @@ use tokio::sync::oneshot;
 use tonic::Status;
 
 use super::handler::{Context, Handler, Method, Requests, Responses, Running, Shape, until};
-use crate::budget::large_bytes;
-use crate::class::Class::{self, Admin, KeepAlive, Release, Request, Waiting};
+use crate::admission::budget::large_bytes;
+use crate::admission::class::Class::{self, Admin, KeepAlive, Release, Request, Waiting};
 use crate::knobs;
 use crate::status::status;
 

@@ -12,7 +12,7 @@ use tonic::Status;
 use tonic::body::Body;
 
 use self::plain::{failure, respond, response};
-use crate::budget::Budget;
+use crate::admission::budget::Budget;
 use crate::service::{ETCD_VERSION, Service};
 
 pub(crate) mod call;

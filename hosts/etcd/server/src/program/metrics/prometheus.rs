@@ -6,7 +6,7 @@ use lessor_etcd::{Node, Usage};
 use metrics::{counter, gauge, with_local_recorder};
 
 use super::recorder::{GRANTED, LEASES, Metrics};
-use crate::class::Class;
+use crate::admission::class::Class;
 use crate::service::{ETCD_VERSION, Service};
 
 /// Ours, etcd's, and the label that etcd has for `peer`.

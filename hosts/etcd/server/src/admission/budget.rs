@@ -12,7 +12,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tonic::Status;
 use tonic::body::Body;
 
-use crate::class::CLASSES;
+use super::class::CLASSES;
 use crate::knobs::{self, MAX_TOTAL_UNSENT_BYTES, MAX_UNSENT_BYTES};
 use crate::status::refuse;
 

@@ -5,10 +5,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tonic::Status;
 
-use crate::budget::Budget;
-use crate::class::{CLASSES, Class};
+use self::budget::Budget;
+use self::class::{CLASSES, Class};
 use crate::knobs::{MAX_ADMIN_CALLS, MAX_CALLS, MAX_RECEIVED_BYTES};
 use crate::status::{refuse, status};
+
+pub(crate) mod budget;
+pub(crate) mod class;
 
 pub(crate) struct Admission {
     pools: [Arc<Pool>; CLASSES],
