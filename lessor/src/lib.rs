@@ -125,6 +125,8 @@ mod error;
 #[doc(hidden)]
 pub mod knobs;
 mod lessor;
+#[cfg(feature = "tokio")]
+mod limits;
 mod member;
 #[cfg(feature = "recording")]
 pub mod recording;

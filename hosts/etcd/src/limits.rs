@@ -1,4 +1,4 @@
-//! The limits of a node that the server's flags set, and its timeouts. docs/operate/server.md lists those that clients meet.
+//! The limits of a node that the server's flags set, and its timeouts. docs/reference/limits.md lists those that clients meet.
 
 use std::time::Duration;
 

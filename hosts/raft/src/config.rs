@@ -7,6 +7,7 @@ use std::time::Duration;
 use lessor::MemberId;
 use lessor::backend::RedbBackend;
 
+use crate::limits::LogLimits;
 use crate::storage::journal_file::WrapJournal;
 use crate::storage::origin::hash;
 use crate::{ClientListener, OpenError, Security};
@@ -98,7 +99,7 @@ impl Config {
             store: |store| store,
             security: Security::default(),
             max_request_bytes: 8 << 20,
-            max_log_bytes: Limits::DEFAULT.log,
+            max_log_bytes: LogLimits::DEFAULT.log,
             cache_bytes: DEFAULT_CACHE_BYTES,
             clients: None,
             wrap_journal: None,
@@ -151,35 +152,4 @@ pub struct Settings {
     pub keep: u64,
     /// RNG seed for election timeouts and store IDs. It must differ on every start and at every member.
     pub seed: u64,
-}
-
-/// Limits in bytes. All follow from one setting, so that a test can scale them down together.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Limits {
-    /// Applied entries that are kept.
-    pub(crate) log: u64,
-}
-
-impl Limits {
-    pub(crate) const DEFAULT: Self = Self { log: 32 << 20 };
-
-    /// Applied entries that are kept for a follower that is catching up.
-    pub(crate) fn pinned_log(self) -> u64 {
-        self.log.saturating_mul(2)
-    }
-
-    /// Entries that the leader has appended and not applied. Further proposals wait.
-    pub(crate) fn unapplied(self) -> u64 {
-        self.window() * 2
-    }
-
-    /// One snapshot chunk, or the entries of one message unless a single one is larger.
-    pub(crate) fn message(self) -> u64 {
-        (self.log / 128).clamp(16, 256 << 10)
-    }
-
-    /// Unacknowledged entries or chunks, per follower.
-    pub(crate) fn window(self) -> u64 {
-        self.message() * 16
-    }
 }

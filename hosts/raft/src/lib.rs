@@ -38,6 +38,7 @@ mod group;
 mod identity;
 #[doc(hidden)]
 pub mod knobs;
+mod limits;
 mod log;
 #[cfg(feature = "metrics")]
 mod metrics;

@@ -12,9 +12,9 @@ use redb::Database;
 use tokio::sync::{mpsc, oneshot};
 use tracing::warn;
 
-use crate::config::Limits;
 use crate::group::{Ask, Change, Flush, Goal, Group, GroupError};
 use crate::knobs;
+use crate::limits::LogLimits;
 use crate::peer::{Founding, Output, Peer, Tick};
 use crate::storage::disk::Saved;
 use crate::storage::journal_file::JournalFile;
@@ -33,7 +33,7 @@ pub struct RaftLog<R, T> {
     store: Arc<Store>,
     spools: Spools,
     settings: Settings,
-    limits: Limits,
+    limits: LogLimits,
     tick: Duration,
     next_tick: Instant,
     handover_timeout: Duration,
@@ -102,7 +102,7 @@ impl<R: Runtime, T: Transport> RaftLog<R, T> {
             store: Arc::new(store),
             spools: Spools::default(),
             settings,
-            limits: Limits::DEFAULT,
+            limits: LogLimits::DEFAULT,
             tick,
             next_tick,
             handover_timeout: Duration::ZERO,
@@ -125,7 +125,7 @@ impl<R: Runtime, T: Transport> RaftLog<R, T> {
     /// Sets [`Config::max_log_bytes`](crate::Config::max_log_bytes), before the log starts.
     #[must_use]
     pub fn with_max_log_bytes(self, bytes: u64) -> Self {
-        Self { limits: Limits { log: bytes }, ..self }
+        Self { limits: LogLimits { log: bytes }, ..self }
     }
 
     /// Makes `demote` wait for a successor, for up to half of the engine's

@@ -6,6 +6,7 @@ use super::attempt::Mode;
 use super::queue::Queue;
 use super::{Error, MutexGuard, Session};
 use crate::driver::{Scope, Watch, WatchEvent};
+use crate::limits::MAX_VALUE_BYTES;
 use crate::{Item, LeaseId, LogIndex};
 
 /// An election by name. Candidates lead in the order of their arrival.
@@ -60,8 +61,8 @@ impl Election {
     /// [`Error::ValueTooLong`], or as [`Mutex::lock`](super::Mutex::lock).
     pub async fn campaign(&self, value: impl AsRef<[u8]>) -> Result<Leadership, Error> {
         let value = value.as_ref();
-        if value.len() > MAX_VALUE {
-            return Err(Error::ValueTooLong { length: value.len(), limit: MAX_VALUE });
+        if value.len() > MAX_VALUE_BYTES {
+            return Err(Error::ValueTooLong { length: value.len(), limit: MAX_VALUE_BYTES });
         }
         MutexGuard::acquire(&self.session, &self.queue, Mode::Campaign(value.to_vec()))
             .await
@@ -161,5 +162,3 @@ impl Observation {
         Some(Leader { value: value.to_vec(), token, lease })
     }
 }
-
-const MAX_VALUE: usize = 16 << 10;

@@ -8,6 +8,7 @@
 
 use super::Error;
 use crate::driver::QUEUES;
+use crate::limits::MAX_NAME_BYTES;
 use crate::{Item, LogIndex};
 
 #[derive(Clone, Debug)]
@@ -20,7 +21,9 @@ impl Queue {
     pub(super) fn new(kind: &str, name: &[u8]) -> Result<Self, Error> {
         match name.len() {
             0 => Err(Error::EmptyName),
-            length if length > MAX_NAME => Err(Error::NameTooLong { length, limit: MAX_NAME }),
+            length if length > MAX_NAME_BYTES => {
+                Err(Error::NameTooLong { length, limit: MAX_NAME_BYTES })
+            }
             // The length keeps `a` and `a/ticket` apart.
             length => Ok(Self {
                 name: name.into(),
@@ -65,6 +68,5 @@ impl Queue {
     }
 }
 
-const MAX_NAME: usize = 1_024;
 /// Tokens are padded, so that key order is token order.
 const DIGITS: usize = 20;

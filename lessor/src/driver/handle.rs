@@ -15,8 +15,8 @@ use super::expired::Expired;
 use super::forward::{Forward, Forwarder};
 use super::proxy::REFUSED;
 use super::rejection::{Rejection, RejectionHandler, RejectionKind};
-use super::request_size::{self, RequestTooLarge};
 use super::runtime::Runtime;
+use crate::limits::{self, RequestTooLarge};
 use crate::{
     Error, HostCommand, Instant, Item, Lease, LeaseId, LeaseOrder, LeaseStatus, LogIndex, Request,
     RequestError, RequestId, Response, Ticket, Ttl,
@@ -385,7 +385,7 @@ impl Handle {
     ///
     /// Its size and the limit, if it is too large.
     pub fn check_size(&self, request: &Request) -> Result<(), RequestTooLarge> {
-        request_size::check(request, self.engine.max_request_bytes)
+        limits::check_size(request, self.engine.max_request_bytes)
     }
 
     /// Passes the typed cause to `handler` when a call through this handle or its later clones meets a size limit, or

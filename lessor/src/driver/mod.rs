@@ -34,7 +34,6 @@ mod platform;
 #[doc(hidden)]
 pub mod proxy;
 mod rejection;
-mod request_size;
 mod runtime;
 #[doc(hidden)]
 pub mod simulation;
@@ -61,9 +60,9 @@ pub use self::observer::Observer;
 pub use self::open::{open, open_observed, open_store};
 pub(crate) use self::platform::Milestone;
 pub use self::rejection::{Rejection, RejectionKind};
-pub use self::request_size::RequestTooLarge;
 pub use self::runtime::{Runtime, TokioRuntime};
 pub use self::subscribers::Missed;
 pub use self::watch::Watch;
 pub use self::watchers::WatchEvent;
 pub(crate) use self::watchers::{QUEUES, Scope};
+pub use crate::limits::RequestTooLarge;

@@ -12,12 +12,11 @@ use lessor_raft::{Admin, ClientListener};
 
 use crate::compactor::Retention;
 use crate::data_dir::{DataDir, STORE};
+use crate::limits::{DEFAULT_MAX_STREAMS, MAX_STREAMS_PER_CONNECTION};
 use crate::url::Url;
 
 /// Between two health probes, unless [`Config::probe_interval`] is longer.
 pub(crate) const PROBE_INTERVAL: Duration = Duration::from_millis(500);
-pub(crate) const DEFAULT_MAX_STREAMS: u32 = 16_384;
-pub(crate) const MAX_STREAMS_PER_CONNECTION: u32 = 4_096;
 
 pub(crate) struct Config {
     pub(crate) platform: Arc<dyn Platform>,

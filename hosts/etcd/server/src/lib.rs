@@ -23,6 +23,7 @@ mod identity;
 #[doc(hidden)]
 pub mod knobs;
 mod lifecycle;
+mod limits;
 mod machine;
 mod monitor;
 mod native;

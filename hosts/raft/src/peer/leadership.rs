@@ -12,8 +12,8 @@ use super::election::StallDetector;
 use super::outbox::Outbox;
 use super::replication::Replication;
 use super::{Node, Tick};
-use crate::config::Limits;
 use crate::knobs;
+use crate::limits::LogLimits;
 use crate::storage::cache::entry_bytes;
 
 /// Lives while raft-rs leads one term.
@@ -145,7 +145,7 @@ impl Leader {
         }
     }
 
-    pub(super) fn check(&self, now: Tick, node: &Node, limits: Limits) {
+    pub(super) fn check(&self, now: Tick, node: &Node, limits: LogLimits) {
         assert_eq!(self.proposal_bytes, self.proposals.iter().map(entry_bytes).sum::<u64>());
         assert!(self.barrier.is_none_or(|barrier| barrier.0 < node.raft.raft_log.committed));
         self.replication.check(now, node, limits.window());

@@ -25,9 +25,9 @@ pub use self::saved_log::SavedLog;
 use self::snapshot_receiver::SnapshotReceiver;
 use self::snapshot_sender::SnapshotSender;
 use crate::codec::{self, Chunk, Control, Envelope};
-use crate::config::Limits;
 use crate::directory::Directory;
 use crate::knobs;
+use crate::limits::LogLimits;
 use crate::storage::cache::Cache;
 use crate::storage::disk::{Batch, Saved};
 use crate::storage::snapshot::{JobResult, Spools};
@@ -61,7 +61,7 @@ pub(crate) struct Peer {
     node: Node,
     settings: Settings,
     founding: Founding,
-    limits: Limits,
+    limits: LogLimits,
     now: Tick,
     /// The last entry that the engine has applied.
     applied: LogIndex,
@@ -95,7 +95,7 @@ impl Peer {
     pub(crate) fn new(
         settings: Settings,
         founding: Founding,
-        limits: Limits,
+        limits: LogLimits,
         spools: Spools,
         saved: Option<Saved>,
         applied: LogIndex,

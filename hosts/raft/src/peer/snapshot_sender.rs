@@ -13,7 +13,7 @@ use super::outbox::Outbox;
 use super::replication::{Replication, is_within, progress};
 use super::{Node, Tick};
 use crate::codec::{Checksummed, Chunk, ChunkAck, Control, SnapshotHeader};
-use crate::config::Limits;
+use crate::limits::LogLimits;
 use crate::storage::snapshot::{Image, Job};
 use crate::storage::spool::Spool;
 
@@ -162,7 +162,7 @@ impl SnapshotSender {
     }
 
     /// Reads as many chunks as the windows allow.
-    pub(super) fn fill_windows(&mut self, limits: Limits, outbox: &mut Outbox) {
+    pub(super) fn fill_windows(&mut self, limits: LogLimits, outbox: &mut Outbox) {
         for transfer in self.transfers.values_mut().filter(|transfer| transfer.pending_reads == 0) {
             let total = transfer.header.len;
             let len = if transfer.is_chunked { limits.message() } else { total };
@@ -218,7 +218,7 @@ impl SnapshotSender {
         }
     }
 
-    pub(super) fn check(&self, limits: Limits) {
+    pub(super) fn check(&self, limits: LogLimits) {
         for Transfer { header, is_chunked, sent, acked, .. } in self.transfers.values() {
             assert!(acked <= sent && *sent <= header.len && header.id.1 <= self.started);
             assert!(!is_chunked || sent - acked < limits.window() + limits.message());

@@ -14,14 +14,14 @@ use redb::backends::InMemoryBackend;
 
 use super::{Output, Peer};
 use crate::codec::{self, Control};
-use crate::config::Limits;
+use crate::limits::LogLimits;
 use crate::storage::disk::{self, Batch, Saved};
 use crate::storage::snapshot::{Job, Spools};
 use crate::{GroupError, MemberState, Settings};
 
 /// With limits so low that windows fill, and a snapshot has several chunks.
 fn open(settings: &Settings, saved: Option<Saved>, applied: u64) -> Peer {
-    let limits = Limits { log: 4 << 10 };
+    let limits = LogLimits { log: 4 << 10 };
     Peer::new(
         settings.clone(),
         super::Founding::default(),

@@ -12,8 +12,9 @@ use tokio::sync::{mpsc, oneshot};
 use tracing::{debug, info};
 
 use super::link::{Event, Link, Writer, cause};
-use super::protocol::{self, MAX_REQUEST_BYTES};
+use super::protocol;
 use super::router::Router;
+use crate::limits::MAX_REQUEST_BYTES;
 use crate::transport::handshake::Endpoint;
 use crate::transport::platform::{Platform, Task, TokioPlatform};
 use crate::{Security, knobs};

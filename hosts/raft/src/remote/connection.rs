@@ -13,9 +13,10 @@ use lessor::driver::{Rejection, RejectionKind};
 use lessor::{LogIndex, Request, RequestError};
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 
-use super::protocol::{Call, Cost, EventRecord, Load, MAX_CALL_BYTES, Reply, View};
+use super::protocol::{Call, Cost, EventRecord, Load, Reply, View};
 use super::server::{ClientServer, Engine};
 use crate::knobs;
+use crate::limits::MAX_CALL_BYTES;
 use crate::transport::frame::{Connection, FrameReader};
 use crate::transport::platform::timeout;
 

@@ -8,8 +8,9 @@ use lessor::MemberId;
 use lessor::driver::{Rejection, RejectionKind};
 use tokio::sync::{mpsc, oneshot};
 
-use super::protocol::{self, MAX_HANDSHAKE_BYTES, Reply, View};
+use super::protocol::{self, Reply, View};
 use crate::knobs;
+use crate::limits::MAX_HANDSHAKE_BYTES;
 use crate::transport::frame::Connection;
 use crate::transport::handshake::{Endpoint, HANDSHAKE_TIMEOUT};
 use crate::transport::platform::timeout;

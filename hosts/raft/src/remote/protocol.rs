@@ -10,17 +10,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec::to_postcard;
 use crate::knobs;
+use crate::limits::MAX_WATCH_KEY_BYTES;
 
 const MAGIC: &[u8] = b"lessor-client\0";
 const OLDEST: u16 = 1;
 const NEWEST: u16 = 2;
-pub(super) const MAX_HANDSHAKE_BYTES: u32 = 1_024;
-
-/// Of keys and payload, as a handle counts them.
-pub(super) const MAX_REQUEST_BYTES: usize = 1 << 20;
-/// Leaves room for the lengths of the keys.
-pub(super) const MAX_CALL_BYTES: u32 = (1 << 20) + (32 << 10);
-pub(super) const MAX_WATCH_KEY_BYTES: usize = 4 << 10;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Call {

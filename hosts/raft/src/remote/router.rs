@@ -13,10 +13,10 @@ use tracing::warn;
 
 use super::caller::Caller;
 use super::protocol::{
-    Call, Cost, EventRecord, KindRecord, Load, MAX_WATCH_KEY_BYTES, Reply, ScopeRecord, View,
-    classify_protocol_1,
+    Call, Cost, EventRecord, KindRecord, Load, Reply, ScopeRecord, View, classify_protocol_1,
 };
 use super::resync::Resync;
+use crate::limits::MAX_WATCH_KEY_BYTES;
 
 /// Nothing was done, and the caller may retry.
 const NOT_SENT: RequestError = RequestError::NotPrimary { leader: None };

@@ -12,7 +12,8 @@ use tokio::sync::{Notify, Semaphore};
 use tracing::debug;
 
 use super::connection;
-use super::protocol::{self, MAX_HANDSHAKE_BYTES, View};
+use super::protocol::{self, View};
+use crate::limits::MAX_HANDSHAKE_BYTES;
 use crate::transport::frame::Connection;
 use crate::transport::handshake::{Endpoint, HANDSHAKE_TIMEOUT};
 use crate::transport::platform::{Platform, Stream, Task, timeout};

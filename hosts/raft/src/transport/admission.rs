@@ -7,9 +7,8 @@ use std::sync::{Arc, Mutex, Weak};
 use tracing::warn;
 
 use super::platform::Task;
+use crate::limits::MAX_CONNECTIONS_PER_CLASS;
 use crate::lock;
-
-pub(super) const MAX_PER_CLASS: usize = 128;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Class {
@@ -102,17 +101,17 @@ impl Table {
     /// Returns whether it evicted a connection.
     fn enforce_limit(&mut self, class: Class) -> bool {
         let count = self.count(class);
-        if count <= MAX_PER_CLASS / 2 {
+        if count <= MAX_CONNECTIONS_PER_CLASS / 2 {
             self.overflowing.retain(|other| *other != class);
         }
-        if count <= MAX_PER_CLASS {
+        if count <= MAX_CONNECTIONS_PER_CLASS {
             return false;
         }
         if !self.overflowing.contains(&class) {
             self.overflowing.push(class);
             warn!(
                 ?class,
-                limit = MAX_PER_CLASS,
+                limit = MAX_CONNECTIONS_PER_CLASS,
                 "connection limit reached; closing the least recently used"
             );
         }
@@ -166,7 +165,7 @@ mod tests {
         let admission = Admission::default();
         let mut slots = vec![admit_admin(&admission)];
         slots[0].record_use(true);
-        slots.extend((1..MAX_PER_CLASS).map(|_| admit_admin(&admission)));
+        slots.extend((1..MAX_CONNECTIONS_PER_CLASS).map(|_| admit_admin(&admission)));
         slots[1].record_use(false);
         slots.push(admit_admin(&admission));
         assert_eq!(evicted(&slots), [2]);
@@ -175,7 +174,7 @@ mod tests {
     #[tokio::test]
     async fn busy_connections_do_not_keep_a_new_one_out() {
         let admission = Admission::default();
-        let slots = (0..=MAX_PER_CLASS).map(|_| admit_admin(&admission));
+        let slots = (0..=MAX_CONNECTIONS_PER_CLASS).map(|_| admit_admin(&admission));
         let slots: Vec<_> = slots.inspect(|slot| slot.record_use(true)).collect();
         assert_eq!(evicted(&slots), [0]);
     }

@@ -11,9 +11,9 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 use super::frame::Connection;
 use super::platform::{Platform, Stream, timeout};
 use crate::codec::{OLDEST_PROTOCOL, PROTOCOL, to_postcard};
+use crate::limits::MAX_HANDSHAKE_BYTES;
 
 const MAGIC: &[u8] = b"lessor-raft\0";
-const MAX_HANDSHAKE_BYTES: u32 = 1_024;
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The waits before each repetition of a handshake that the peer cut off.
 const RETRY_DELAYS_MS: [u64; 5] = [5, 10, 20, 40, 80];

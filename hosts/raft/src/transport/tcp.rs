@@ -21,9 +21,7 @@ use super::port::PortGuard;
 use super::rpc::forward::Route;
 use super::rpc::server::Service;
 use crate::knobs;
-
-/// Handshakes cannot make a member dial more peers than this.
-const MAX_PEERS: usize = 64;
+use crate::limits::MAX_PEERS;
 
 /// The [`Transport`] over TCP, with or without TLS.
 pub struct Tcp {

@@ -14,14 +14,12 @@ use super::flags::{Args, ClusterState, CompactionMode, duration};
 use super::tls::{Certificates, ClientTls, peer_access};
 use crate::Failure;
 use crate::compactor::Retention;
-use crate::config::{Config, MAX_STREAMS_PER_CONNECTION, PROBE_INTERVAL};
+use crate::config::{Config, PROBE_INTERVAL};
 use crate::data_dir::{DataDir, FORCED, STORE};
+use crate::limits::{MAX_REQUEST_BYTES, MAX_STREAMS_PER_CONNECTION};
 use crate::url::Url;
 
 const MIN_QUOTA: u64 = 1 << 20;
-/// The log keeps 32 MiB, and every member holds a write in memory several times.
-const MAX_REQUEST_BYTES: usize = 32 << 20;
-const MIN_PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Adds what the operator should know to `warnings`.
 pub(super) fn configure(

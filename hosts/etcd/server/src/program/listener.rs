@@ -17,13 +17,11 @@ use super::logging::Backoff;
 use super::tls::ClientTls;
 use crate::config::Config;
 use crate::connection::{self, Stream};
+use crate::limits::{MAX_METRICS_CONNECTIONS, RESERVED_FILES};
 use crate::service::Service;
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(60);
-/// File descriptors for the store, the peers and the metrics listeners.
-const RESERVED_FILES: u64 = 256;
-const MAX_METRICS_CONNECTIONS: usize = 64;
 
 pub(crate) struct Listeners {
     all: Vec<Listener>,

@@ -10,7 +10,7 @@ use tokio_rustls::rustls::pki_types::ServerName;
 use tracing::Level;
 
 use super::values::{duration, host, level, member, number, quota};
-use crate::config::DEFAULT_MAX_STREAMS;
+use crate::limits::DEFAULT_MAX_STREAMS;
 use crate::url::Url;
 
 /// Serves leases, keys, watches, locks and elections over etcd's v3 protocol, as gRPC and as JSON.

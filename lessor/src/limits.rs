@@ -1,10 +1,15 @@
-//! The limit on the size of a request.
+//! The limits beyond which a handle or a lock refuses a request. docs/reference/limits.md lists them with those of `Config`.
 
 use std::slice;
 
 use crate::{Item, Request};
 
-/// A request exceeds [the limit](super::Handle::with_max_request_bytes) of its handle.
+/// The name of a lock or an election.
+pub(crate) const MAX_NAME_BYTES: usize = 1_024;
+/// The value that a candidate proclaims.
+pub(crate) const MAX_VALUE_BYTES: usize = 16 << 10;
+
+/// A request exceeds [the limit](crate::driver::Handle::with_max_request_bytes) of its handle.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error(
     "request of {size} bytes exceeds the limit of {limit} bytes; split it, or raise `max_request_bytes`"
@@ -17,7 +22,7 @@ pub struct RequestTooLarge {
     pub limit: usize,
 }
 
-pub(super) fn check(request: &Request, limit: usize) -> Result<(), RequestTooLarge> {
+pub(crate) fn check_size(request: &Request, limit: usize) -> Result<(), RequestTooLarge> {
     let keys = |items: &[Item]| items.iter().map(|item| item.key().len() + 1).sum::<usize>();
     let size = match request {
         Request::Attach { items, .. }
