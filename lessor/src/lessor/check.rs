@@ -50,10 +50,13 @@ mod tests {
     use core::time::Duration;
 
     use super::*;
+    use crate::lessor::table::row::WaitingRenew;
     use crate::test_util::panic_message;
     use crate::{Command, Config, Item, LeaseId, Ticket};
 
     type Damage = fn(&mut Lessor);
+
+    const LATE_RENEW: WaitingRenew = WaitingRenew { ticket: Ticket(1), is_timely: false };
 
     #[test]
     fn check_detects_corrupt_replicated_state() {
@@ -85,7 +88,7 @@ mod tests {
                 lessor.expiries.set(0, Instant::from_secs(11), &Expiries(&lessor.table));
             }),
             ("renews of lease 7 wait without cause", |lessor| {
-                lessor.table.row_mut(0).renewing_mut().waiting.push((Ticket(1), false));
+                lessor.table.row_mut(0).renewing_mut().waiting.push(LATE_RENEW);
             }),
             ("wrong number of expiry timers", |lessor| {
                 lessor.expiries.set(2, Instant::MAX, &Expiries(&lessor.table));
@@ -103,7 +106,7 @@ mod tests {
                 lessor.table.set_expiry(0, Instant::from_secs(10));
             }),
             ("lease 7 has waiting renews on a non-primary", |lessor| {
-                lessor.table.row_mut(0).renewing_mut().waiting.push((Ticket(1), false));
+                lessor.table.row_mut(0).renewing_mut().waiting.push(LATE_RENEW);
             }),
             ("wrong number of expiry timers", |lessor| {
                 lessor.expiries.set(0, Instant::MAX, &Expiries(&lessor.table));

@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 
 use super::Lessor;
-use super::table::row::Row;
+use super::table::row::{Row, WaitingRenew};
 use super::timer_source::Checkpoints;
 use crate::{Checkpoint, Effect, LeaseRecord, Ttl, Write};
 
@@ -106,7 +106,7 @@ impl Lessor {
         }
         let waiting = core::mem::take(&mut renewing.waiting);
         self.extend(slot);
-        for (ticket, _) in waiting {
+        for WaitingRenew { ticket, .. } in waiting {
             self.answer(ticket, Ok(ttl));
         }
     }

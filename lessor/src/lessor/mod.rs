@@ -13,7 +13,7 @@ use self::rate_limit::RateLimit;
 use self::smoothing::{may_pile_up, spread};
 use self::table::Table;
 use self::table::index::Found;
-use self::table::row::Row;
+use self::table::row::{Row, WaitingRenew};
 use self::timer::due::Due;
 use self::timer::wheel::Wheel;
 use self::timer_source::{Checkpoints, Expiries};
@@ -175,11 +175,11 @@ impl Lessor {
         let row = self.table.row_mut(slot);
         let id = row.id;
         if row.expiry() <= received && !row.is_kept() {
-            row.renewing_mut().waiting.push((ticket, false));
+            row.renewing_mut().waiting.push(WaitingRenew { ticket, is_timely: false });
         } else if row.needs_reset() {
             let first = !row.is_kept();
             let renewing = row.renewing_mut();
-            renewing.waiting.push((ticket, true));
+            renewing.waiting.push(WaitingRenew { ticket, is_timely: true });
             if first {
                 renewing.in_flight.reset_proposed();
                 self.effects
@@ -194,7 +194,7 @@ impl Lessor {
             row.free_if_empty();
             self.extend(slot);
             self.answer(ticket, Ok(ttl));
-            for (ticket, _) in waiting.into_iter().flatten() {
+            for WaitingRenew { ticket, .. } in waiting.into_iter().flatten() {
                 self.answer(ticket, Ok(ttl));
             }
         }
@@ -207,7 +207,7 @@ impl Lessor {
         let row = self.table.row_mut(slot);
         let was_kept = row.is_kept();
         if let Some(renewing) = row.renewing_if_any() {
-            renewing.waiting.retain(|(waiting, _)| *waiting != ticket);
+            renewing.waiting.retain(|renew| renew.ticket != ticket);
             row.free_if_empty();
         }
         if was_kept && !self.table.row(slot).is_kept() {
@@ -285,7 +285,7 @@ impl Lessor {
         self.table.set_all_expiries(|_, row| {
             if let Some(renewing) = row.renewing_if_any() {
                 renewing.in_flight.clear();
-                for (ticket, _) in core::mem::take(&mut renewing.waiting) {
+                for WaitingRenew { ticket, .. } in core::mem::take(&mut renewing.waiting) {
                     let result = Err(Error::NotPrimary);
                     effects.push_back(Effect::Renewed { ticket, result });
                 }
@@ -527,7 +527,7 @@ impl Lessor {
         }
         self.effects.push_back(Effect::Write(Write::DeleteLease(lease)));
         let waiting = row.renewing_if_any().map(|renewing| core::mem::take(&mut renewing.waiting));
-        for (ticket, _) in waiting.unwrap_or_default() {
+        for WaitingRenew { ticket, .. } in waiting.unwrap_or_default() {
             self.answer(ticket, Err(Error::LeaseNotFound));
         }
     }

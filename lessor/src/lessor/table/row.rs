@@ -31,9 +31,16 @@ pub(crate) struct Cold {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Renewing {
     pub(crate) in_flight: InFlight,
-    /// Waiting renews, and whether each arrived in time. A timely one waits for the checkpoint reset and keeps the
-    /// lease from expiring; a late one waits for the revoke. Any renew queued after a timely one is timely too.
-    pub(crate) waiting: Vec<(Ticket, bool)>,
+    /// In the order of their arrival. Any renew that is queued after a timely one is timely too.
+    pub(crate) waiting: Vec<WaitingRenew>,
+}
+
+/// A renew that has no response yet.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct WaitingRenew {
+    pub(crate) ticket: Ticket,
+    /// A timely renew waits for the checkpoint reset, and keeps the lease from expiring. A late one waits for the revoke.
+    pub(crate) is_timely: bool,
 }
 
 impl Row {
@@ -73,7 +80,7 @@ impl Row {
     /// Whether a timely renew waits for a checkpoint reset, which keeps the lease from expiring.
     pub(crate) fn is_kept(&self) -> bool {
         let last = self.renewing().and_then(|renewing| renewing.waiting.last());
-        last.is_some_and(|(_, in_time)| *in_time)
+        last.is_some_and(|renew| renew.is_timely)
     }
 
     /// Whether it waits for its revoke.
@@ -149,7 +156,10 @@ impl From<&Row> for record::Row {
                 Items::Few(items) => record::Items::Few(items.to_vec()),
                 Items::Many(items) => record::Items::Many(items.iter().cloned().collect()),
             },
-            renewing: row.renewing().map(|of| ((&of.in_flight).into(), of.waiting.clone())),
+            renewing: row.renewing().map(|renewing| {
+                let waiting = renewing.waiting.iter().map(|renew| (renew.ticket, renew.is_timely));
+                ((&renewing.in_flight).into(), waiting.collect())
+            }),
         });
         Self { id: row.id, ttl: row.ttl, expiry: row.expiry, cold }
     }
@@ -166,7 +176,10 @@ impl From<record::Row> for Row {
                 record::Items::Many(items) => Items::Many(Box::new(items.into_iter().collect())),
             },
             renewing: cold.renewing.map(|(in_flight, waiting)| {
-                Box::new(Renewing { in_flight: in_flight.into(), waiting })
+                let waiting = waiting
+                    .into_iter()
+                    .map(|(ticket, is_timely)| WaitingRenew { ticket, is_timely });
+                Box::new(Renewing { in_flight: in_flight.into(), waiting: waiting.collect() })
             }),
         });
         Self { id: row.id, ttl: row.ttl, expiry: row.expiry, cold: cold.map(Box::new) }
