@@ -5,6 +5,28 @@
 //! *TTL*, the lease ends, and every *item* attached to it is deleted. That is enough for service registries, leader
 //! elections, locks, sessions and presence.
 //!
+//! With the features `redb` and `tokio`, this program stores a lease in a file, attaches a key to it, and keeps it alive:
+//!
+//! ```
+//! # #[cfg(not(all(feature = "redb", feature = "tokio")))]
+//! # fn main() {}
+//! # #[cfg(all(feature = "redb", feature = "tokio"))]
+//! # #[tokio::main(flavor = "current_thread")]
+//! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! # let directory = tempfile::tempdir()?;
+//! # let path = directory.path().join("leases.redb");
+//! use std::time::Duration;
+//!
+//! let leases = lessor::open(path, lessor::Config::default()).await?;
+//! let id = leases.grant(None, Duration::from_secs(10)).await?.id;
+//! leases.attach(id, ["service/web"]).await?;
+//! let alive = leases.keep_alive(id).await?; // renews until it is dropped
+//! assert_eq!(leases.lease_of("service/web").await?, Some(id));
+//! drop(alive);
+//! leases.stop().await?;
+//! # Ok(()) }
+//! ```
+//!
 //! # Layers
 //!
 //! ```text
@@ -77,8 +99,11 @@
 //!     }
 //! }
 //!
-//! let (mut lessor, mut values) = (Lessor::new(&Config::default()), BTreeMap::new());
-//! let (id, key, now) = (LeaseId::new(7).unwrap(), Item::from("service/web"), Instant::ZERO);
+//! let mut lessor = Lessor::new(&Config::default());
+//! let mut values = BTreeMap::new();
+//! let id = LeaseId::new(7).unwrap();
+//! let key = Item::from("service/web");
+//! let now = Instant::ZERO;
 //! lessor.promote(now, Duration::ZERO);
 //! lessor.apply(now, Command::Grant { id, ttl: Ttl::from_secs(10) })?;
 //! lessor.apply(now, Command::Attach { id, items: vec![key.clone()] })?;

@@ -1,6 +1,23 @@
 //! A deterministic simulator for [`lessor`] and the programs that use it. It runs the real engine, driver and store on
 //! simulated clocks, disks and networks, injects faults, and checks the engine's guarantees. A seed replays a run exactly.
 //!
+//! This test runs two clients that compete for a lock, under the faults of five seeds:
+//!
+//! ```
+//! use lessor::concurrency::{Mutex, Session};
+//!
+//! lessor_sim::Simulation::new(|| 0)
+//!     .clients(["a", "b"], async |client| {
+//!         let session = Session::new(client.handle(), lessor::Ttl::from_secs(5)).await?;
+//!         let guard = Mutex::new(&session, "counter")?.lock().await?;
+//!         client.call("increment", |count| *count += 1).await;
+//!         Ok(guard.unlock().await?)
+//!     })
+//!     .finally("both get a turn", |count| *count >= 2)
+//!     .seeds(0..5)
+//!     .run();
+//! ```
+//!
 //! | To | Start with |
 //! |---|---|
 //! | test an application's locks and elections | [`Simulation`], in an ordinary `#[test]` |

@@ -1,5 +1,5 @@
-//! The lease engine of [`lessor`] on several machines: each has all leases, and as long as a majority of them runs,
-//! nobody notices that one is gone.
+//! The lease engine of [`lessor`] on several machines. Each member stores all leases, and the group serves as long as a
+//! majority runs. If the leader fails, requests wait or fail until the others have elected a new one, which can take 4 s.
 //!
 //! ```
 //! # #[tokio::main]

@@ -2,6 +2,23 @@
 //!
 //! [`Core`] models the results and effects of each call to a [`Lessor`](lessor::Lessor). [`Specification`] checks the
 //! outputs, state and timer of a [`Member`](lessor::Member) after each input.
+//!
+//! ```
+//! use std::num::NonZeroU32;
+//! use std::time::Duration;
+//!
+//! use lessor::{Command, Input, LeaseId, Ttl};
+//! use lessor_spec::{Core, SECOND};
+//!
+//! let revokes_per_second = NonZeroU32::new(1_000).unwrap();
+//! let mut core = Core::new(revokes_per_second, Duration::from_secs(3), Duration::from_secs(300));
+//! let id = LeaseId::new(7).unwrap();
+//! core.input(0, &Input::Promote { extend: Duration::ZERO });
+//! core.input(0, &Input::Apply(Command::Grant { id, ttl: Ttl::from_secs(10) }));
+//!
+//! assert!(core.input(9 * SECOND, &Input::Timeout).expired.is_empty());
+//! assert_eq!(core.input(10 * SECOND, &Input::Timeout).expired, [id]);
+//! ```
 
 mod check;
 mod clause;

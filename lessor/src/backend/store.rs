@@ -25,7 +25,8 @@ use crate::{Digest, LeaseId, LogIndex, Snapshot, StateAt, Transaction};
 /// impl Backend for Journal {
 ///     fn load(&mut self) -> Result<Stored, BackendError> {
 ///         let Some(last) = self.0.last() else { return Ok(Stored::default()) };
-///         let (mut leases, mut items) = (BTreeMap::new(), BTreeMap::new());
+///         let mut leases = BTreeMap::new();
+///         let mut items = BTreeMap::new();
 ///         for transaction in &self.0 {
 ///             if transaction.reset {
 ///                 leases.clear();

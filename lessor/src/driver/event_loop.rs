@@ -41,7 +41,8 @@ use crate::{
 /// use lessor::backend::MemoryBackend;
 /// use lessor::driver::{Driver, LocalLog, TokioRuntime};
 ///
-/// let (backend, log) = (MemoryBackend::new(), LocalLog::new());
+/// let backend = MemoryBackend::new();
+/// let log = LocalLog::new();
 /// let (handle, driver) =
 ///     Driver::open(&Config::default(), TokioRuntime::new(), backend, log).await?;
 /// tokio::spawn(driver.run());

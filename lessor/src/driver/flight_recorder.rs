@@ -28,11 +28,13 @@ use crate::{Config, Instant, Member, MemberInput, Output};
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// # let directory = tempfile::tempdir()?;
-/// # let (path, flight) = (directory.path().join("leases.redb"), directory.path().join("flight"));
+/// # let path = directory.path().join("leases.redb");
+/// # let flight = directory.path().join("flight");
 /// use lessor::backend::RedbBackend;
 /// use lessor::driver::FlightRecorder;
 ///
-/// let (store, recorder) = (RedbBackend::open(path)?, FlightRecorder::create(&flight)?);
+/// let store = RedbBackend::open(path)?;
+/// let recorder = FlightRecorder::create(&flight)?;
 /// let leases = lessor::open_observed(store, lessor::Config::default(), recorder).await?;
 /// leases.stop().await?;
 /// assert!(std::fs::read_dir(flight)?.next().is_some());

@@ -40,7 +40,8 @@ use crate::Instant;
 ///     }
 /// }
 ///
-/// let (backend, log) = (MemoryBackend::new(), LocalLog::new());
+/// let backend = MemoryBackend::new();
+/// let log = LocalLog::new();
 /// let runtime = Hasty(TokioRuntime::new());
 /// let (leases, driver) = Driver::open(&Config::default(), runtime, backend, log).await?;
 /// tokio::spawn(driver.run());

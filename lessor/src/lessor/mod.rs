@@ -53,7 +53,8 @@ mod timer_source;
 /// use lessor::{Command, Config, Effect, Instant, LeaseId, Lessor, Ttl};
 ///
 /// let mut lessor = Lessor::new(&Config::default());
-/// let (id, ttl) = (LeaseId::new(7).unwrap(), Ttl::from_secs(10));
+/// let id = LeaseId::new(7).unwrap();
+/// let ttl = Ttl::from_secs(10);
 /// lessor.promote(Instant::ZERO, core::time::Duration::ZERO);
 /// lessor.apply(Instant::ZERO, Command::Grant { id, ttl })?;
 /// assert!(matches!(lessor.poll_effect(), Some(Effect::Write(_))));

@@ -59,10 +59,13 @@ pub use self::output::Output;
 /// };
 ///
 /// let mut member = Member::new(&Config::default(), &StateAt::default())?;
-/// let (now, term, mut index) = (Instant::ZERO, Term(1), LogIndex(0));
+/// let now = Instant::ZERO;
+/// let term = Term(1);
+/// let mut index = LogIndex(0);
 /// member.handle_role(now, Role::Leader { term, barrier: index });
 ///
-/// let (id, ttl) = (LeaseId::new(7).unwrap(), Ttl::from_secs(10));
+/// let id = LeaseId::new(7).unwrap();
+/// let ttl = Ttl::from_secs(10);
 /// member.request(now, Ticket(1), Request::Grant { id: Some(id), ttl });
 /// member.request(now, Ticket(2), Request::LeaseOf { item: "service/web".into() });
 /// let mut answers = Vec::new();

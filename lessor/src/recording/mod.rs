@@ -10,7 +10,8 @@
 //!
 //! let config = Config::default();
 //! let mut member = Member::new(&config, &StateAt::default())?;
-//! let (mut writer, now) = (Writer::new(), Instant::from_secs(1));
+//! let mut writer = Writer::new();
+//! let now = Instant::from_secs(1);
 //! writer.start(Begin::Opened, core::time::Duration::ZERO, now, &config, &member);
 //! writer.input(now, &MemberInput::Timeout);
 //! member.handle_input(now, MemberInput::Timeout)?;

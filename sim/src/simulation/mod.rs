@@ -35,21 +35,7 @@ mod self_test;
 /// Runs an application's clients against a cluster under faults, once per seed. docs/simulate/applications.md is the guide.
 ///
 /// `S` is the state that the clients of one run share: external resources, and whatever the invariants need.
-///
-/// ```
-/// use lessor::concurrency::{Mutex, Session};
-///
-/// lessor_sim::Simulation::new(|| 0)
-///     .clients(["a", "b"], async |client| {
-///         let session = Session::new(client.handle(), lessor::Ttl::from_secs(5)).await?;
-///         let guard = Mutex::new(&session, "counter")?.lock().await?;
-///         client.call("increment", |count| *count += 1).await;
-///         Ok(guard.unlock().await?)
-///     })
-///     .finally("both get a turn", |count| *count >= 2)
-///     .seeds(0..5)
-///     .run();
-/// ```
+/// The [crate's documentation](crate) has an example.
 #[must_use = "call `run`"]
 pub struct Simulation<S> {
     application: Application<S>,
