@@ -46,10 +46,17 @@ impl Host for PlainLoop {
             async { answer.await.unwrap_or(Err(RequestError::Unknown)).map_err(CallError::Request) }
         });
         let committing = Box::pin(pending());
-        let callers = BTreeMap::new();
-        let tickets = 0;
-        let running =
-            Running { runtime, member, log, tap, backend, committing, callers, tickets, requests };
+        let running = Running {
+            runtime,
+            member,
+            log,
+            tap,
+            backend,
+            committing,
+            callers: BTreeMap::new(),
+            tickets: 0,
+            requests,
+        };
         running.run(&seat).await
     }
 }

@@ -47,9 +47,12 @@ pub(crate) struct Subscriber {
 
 impl Subscriptions {
     pub(crate) fn new(revision: i64) -> Self {
-        let ranges = IntervalMap::new();
-        let mailboxes = BTreeMap::new();
-        Self(Arc::new(Mutex::new(Index { revision, ranges, mailboxes, next_id: 0 })))
+        Self(Arc::new(Mutex::new(Index {
+            revision,
+            ranges: IntervalMap::new(),
+            mailboxes: BTreeMap::new(),
+            next_id: 0,
+        })))
     }
 
     pub(crate) fn subscriber(&self) -> Subscriber {

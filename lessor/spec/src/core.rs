@@ -78,10 +78,13 @@ impl Expected {
     /// Success without effects.
     #[must_use]
     pub fn nothing() -> Self {
-        let answers = BTreeMap::new();
-        let expired = Vec::new();
-        let proposals = Vec::new();
-        Self { result: Ok(()), answers, expired, proposals, of_host: Vec::new() }
+        Self {
+            result: Ok(()),
+            answers: BTreeMap::new(),
+            expired: Vec::new(),
+            proposals: Vec::new(),
+            of_host: Vec::new(),
+        }
     }
 }
 

@@ -62,9 +62,7 @@ impl Outbox {
     }
 
     pub(crate) fn push(&mut self, output: Output) {
-        let after = LogIndex::default();
-        let deadline = Instant::MAX;
-        self.queue.push_back(Queued { output, after, deadline });
+        self.queue.push_back(Queued { output, after: LogIndex::default(), deadline: Instant::MAX });
     }
 
     /// Queues a response that does not depend on durability.

@@ -135,9 +135,7 @@ impl OwnLog {
         if let Role::Leader { term, barrier } = *role {
             self.leaders.insert(member, term);
             let leader = member;
-            let in_flight = 0;
-            let survived = 0;
-            self.notes.push(Note::Elected { leader, term, barrier, in_flight, survived });
+            self.notes.push(Note::Elected { leader, term, barrier, in_flight: 0, survived: 0 });
         }
     }
 

@@ -24,9 +24,9 @@ pub(crate) fn draw_recipes(scenario: &Script, from: Duration) -> Vec<(Duration, 
     let (clients, watchers) = CLIENTS.split_at(CLIENTS.len() - usize::from(draw.chance(50)));
     for &client in watchers {
         for name in [None, watched(draw, Op::WatchPrefix)] {
-            let op = Op::WatchPrefix;
             let client = Some(client.to_owned());
-            let recipe = Recipe { op, client, name, hold: lasting, ..Recipe::default() };
+            let recipe =
+                Recipe { op: Op::WatchPrefix, client, name, hold: lasting, ..Recipe::default() };
             all.push((from + draw.span_ms(1, 2_000), recipe));
         }
     }

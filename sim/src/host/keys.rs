@@ -129,10 +129,16 @@ impl KeyedStore {
         let store = host.open(disk)?;
         let store = store.range_deleter(move |write, delete| deleter.delete(write, delete));
         let database = store.database();
-        let held = Store::default();
         let applied = LogIndex(0);
-        let turns = Turns::default();
-        Ok(Self { store, database, host, held, applied, turns, tidied: 0 })
+        Ok(Self {
+            store,
+            database,
+            host,
+            held: Store::default(),
+            applied,
+            turns: Turns::default(),
+            tidied: 0,
+        })
     }
 
     /// The host puts its keys before a lease gets them, and notes which ones are to be detached. That becomes

@@ -106,9 +106,11 @@ impl Socket {
     pub(super) fn pair(shared: &Shared, from: Endpoint, to: Endpoint) -> [Self; 2] {
         let [there, back] = [(from, to, true), (to, from, false)].map(|(from, to, dials)| {
             let pipe = Pipe::new(shared.now(), from, to, dials);
-            let reader = Waiter::default();
-            let writer = Waiter::default();
-            Arc::new(Mutex::new(Direction { pipe, reader, writer }))
+            Arc::new(Mutex::new(Direction {
+                pipe,
+                reader: Waiter::default(),
+                writer: Waiter::default(),
+            }))
         });
         [(back.clone(), there.clone()), (there, back)].map(|(incoming, outgoing)| Self {
             shared: shared.clone(),

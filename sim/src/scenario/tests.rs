@@ -52,9 +52,12 @@ fn parse_valid_file() {
     let answer = Some(AnswerKind::Ok);
     let grant = Action::Ask { request, member: None, lessee, answer, patience: None };
     let member = MemberId(2);
-    let when = CrashWhen::DuringCommit;
-    let unsynced = Unsynced::Tear;
-    let crash = Fault::Crash(Crash { member, when, disk_operation: 1, unsynced });
+    let crash = Fault::Crash(Crash {
+        member,
+        when: CrashWhen::DuringCommit,
+        disk_operation: 1,
+        unsynced: Unsynced::Tear,
+    });
     assert_eq!(
         scenario.steps,
         [

@@ -321,10 +321,13 @@ impl Recorded {
             }
             MemberInput::Role(Role::Leader { term, barrier }) => {
                 let leader = MEMBER;
-                let in_flight = 0;
-                let survived = 0;
-                let elected =
-                    Note::Elected { leader, term: *term, barrier: *barrier, in_flight, survived };
+                let elected = Note::Elected {
+                    leader,
+                    term: *term,
+                    barrier: *barrier,
+                    in_flight: 0,
+                    survived: 0,
+                };
                 self.emit(None, now, Kind::Log(&elected));
             }
             MemberInput::Request { ticket, request } => self.asked(now, *ticket, request),
@@ -350,8 +353,12 @@ impl Recorded {
             }
             Err(error) => {
                 let error = &*error.to_string();
-                let met = DiskFailures::default();
-                let failed = Kind::Failed { error, met, rotten: false, opening: false };
+                let failed = Kind::Failed {
+                    error,
+                    met: DiskFailures::default(),
+                    rotten: false,
+                    opening: false,
+                };
                 self.emit(Some(MEMBER), now, failed);
             }
         }
@@ -431,8 +438,11 @@ impl Recorded {
         answer: &Result<Response, RequestError>,
     ) {
         let by = UNKNOWN_CALLER;
-        let elsewhere = false;
-        self.emit(Some(MEMBER), now, Kind::Answered { call, by, request, sent, elsewhere, answer });
+        self.emit(
+            Some(MEMBER),
+            now,
+            Kind::Answered { call, by, request, sent, elsewhere: false, answer },
+        );
     }
 
     fn compared(&mut self, now: Instant, output: Option<&Output>, differs: Option<&str>) {
@@ -458,13 +468,10 @@ impl Recorded {
         let Some(proposal) = &entry.proposal else { return };
         let own = self.proposed.remove(&(proposal.term, proposal.sequence));
         if let (false, Command::Revoke { id }) = (own, &proposal.command) {
-            let call = 0;
             let request = &Request::Revoke { id: *id };
-            let again = false;
-            let kind = Kind::Asked { call, by: UNKNOWN_CALLER, request, again };
+            let kind = Kind::Asked { call: 0, by: UNKNOWN_CALLER, request, again: false };
             let now = self.now;
-            let clock = Instant::ZERO;
-            self.observers.judge(&Event { now, member: None, clock, kind });
+            self.observers.judge(&Event { now, member: None, clock: Instant::ZERO, kind });
         }
     }
 

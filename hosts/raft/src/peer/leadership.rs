@@ -99,10 +99,13 @@ impl Leader {
             entries.push(entry);
         }
         if !entries.is_empty() {
-            let msg_type = MessageType::MsgPropose;
             let entries = entries.into();
-            let _ =
-                node.step(Message { msg_type, from: node.raft.id, entries, ..Message::default() });
+            let _ = node.step(Message {
+                msg_type: MessageType::MsgPropose,
+                from: node.raft.id,
+                entries,
+                ..Message::default()
+            });
         }
     }
 

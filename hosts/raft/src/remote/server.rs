@@ -61,7 +61,6 @@ impl ClientServer {
         let (view, view_changed, handshakes, has_client) = Default::default();
         let group = group.to_owned();
         let endpoint = Endpoint { platform, security };
-        let open = Semaphore::new(0);
         Arc::new(Self {
             member,
             group,
@@ -71,7 +70,7 @@ impl ClientServer {
             view_changed,
             handshakes,
             has_client,
-            open,
+            open: Semaphore::new(0),
         })
     }
 

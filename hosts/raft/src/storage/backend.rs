@@ -21,10 +21,11 @@ pub struct StreamingBackend {
 impl StreamingBackend {
     /// The log of the same member must use the returned spools. Without a directory they are in memory.
     pub fn new(store: RedbBackend, directory: Option<&Path>) -> (Self, Spools) {
-        let outgoing = Mutex::default();
-        let incoming = Mutex::default();
-        let exchange =
-            Arc::new(Exchange { directory: directory.map(Path::to_owned), outgoing, incoming });
+        let exchange = Arc::new(Exchange {
+            directory: directory.map(Path::to_owned),
+            outgoing: Mutex::default(),
+            incoming: Mutex::default(),
+        });
         (Self { store, exchange: exchange.clone() }, Spools::shared(exchange))
     }
 }

@@ -67,8 +67,13 @@ fn commit_reports_earlier_host_failure() {
     disk.set_fault(None);
     let after = LogIndex(0);
     let applied = LogIndex(1);
-    let digest = Digest::default();
-    let transaction = Transaction { after, applied, digest, changes: Vec::new(), reset: false };
+    let transaction = Transaction {
+        after,
+        applied,
+        digest: Digest::default(),
+        changes: Vec::new(),
+        reset: false,
+    };
     let error = store.commit(transaction).unwrap_err().to_string();
     assert_eq!(error, "leases.redb: cannot write the lease store: no storage space");
 }

@@ -63,9 +63,15 @@ impl Held {
 impl Table {
     pub(crate) fn new(hash_key: u128) -> Self {
         let index = Index::with_capacity(0);
-        let holders = HashTable::new();
         let hash = KeyedHash::new(hash_key);
-        Self { rows: Vec::new(), index, holders, hash, by_id: None, by_expiry: None }
+        Self {
+            rows: Vec::new(),
+            index,
+            holders: HashTable::new(),
+            hash,
+            by_id: None,
+            by_expiry: None,
+        }
     }
 
     /// An empty table with the same key, and capacity for `leases`.

@@ -570,9 +570,13 @@ mod tests {
 
     impl Both {
         fn new() -> Self {
-            let wheel = Wheel::new();
-            let model = BTreeMap::new();
-            Self { wheel, rows: Vec::new(), model, now: 0, granted: 0 }
+            Self {
+                wheel: Wheel::new(),
+                rows: Vec::new(),
+                model: BTreeMap::new(),
+                now: 0,
+                granted: 0,
+            }
         }
 
         fn step(&mut self, step: Step) -> Result<(), TestCaseError> {

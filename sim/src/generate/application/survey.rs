@@ -68,8 +68,13 @@ impl Survey {
             call.filter(|_| self.sites.len() < MAX_SITES || find(&self.sites, call).is_some());
         let position = find(&self.sites, call).unwrap_or_else(|| {
             let call = call.map(str::to_owned);
-            let clients = BTreeSet::new();
-            self.sites.push(Site { window, call, clients, count: 0, recurs: false });
+            self.sites.push(Site {
+                window,
+                call,
+                clients: BTreeSet::new(),
+                count: 0,
+                recurs: false,
+            });
             self.sites.len() - 1
         });
         let site = &mut self.sites[position];

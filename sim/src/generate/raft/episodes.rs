@@ -77,11 +77,16 @@ impl<'a> Plan<'a> {
         // An idle cluster hides what only an entry would reveal.
         let start = draw.span_ms(500, 2_500);
         let is_idle = draw.chance(15);
-        let steps = Vec::new();
-        let defers_commits = true;
-        let lowest = Vec::new();
-        let mut plan =
-            Self { draw, members, max_log_bytes, start, steps, is_idle, defers_commits, lowest };
+        let mut plan = Self {
+            draw,
+            members,
+            max_log_bytes,
+            start,
+            steps: Vec::new(),
+            is_idle,
+            defers_commits: true,
+            lowest: Vec::new(),
+        };
         match plan.draw.below(20) {
             0 => plan.incident(),
             1..4 => plan.routine(),

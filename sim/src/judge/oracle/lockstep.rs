@@ -51,9 +51,8 @@ impl Oracle {
         let Deviated { at, member, deviation, .. } = self.deviated.as_ref()?;
         let what = deviation.to_string();
         let lease = deviation.lease;
-        let property = Property::SPEC;
         let member = Some(*member);
-        Some(Violation { property, what, at: *at, member, lease, lessee: None })
+        Some(Violation { property: Property::SPEC, what, at: *at, member, lease, lessee: None })
     }
 
     /// Ends the run: reports the deviation, unless another property failed.

@@ -36,9 +36,14 @@ enum Stage {
 
 impl Audit {
     pub(crate) fn new(began: Duration, bound: Duration) -> Self {
-        let probes = Vec::new();
-        let abandoned_until = Duration::ZERO;
-        Self { began, bound, stage: Stage::Draining, probes, read_back: None, abandoned_until }
+        Self {
+            began,
+            bound,
+            stage: Stage::Draining,
+            probes: Vec::new(),
+            read_back: None,
+            abandoned_until: Duration::ZERO,
+        }
     }
 
     /// Starts a probe at each member. Returns `None` if the probes have already run.

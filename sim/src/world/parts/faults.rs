@@ -115,14 +115,13 @@ impl Faults {
         no_effect: String,
     ) {
         let no_effect = Some(no_effect);
-        let actions = 0;
         self.count_operation(name, no_effect.clone());
         self.injectors.push(RunningInjector {
             step,
             name,
             member,
             until,
-            actions,
+            actions: 0,
             no_effect,
             injector,
         });

@@ -78,13 +78,11 @@ pub(crate) enum Readable<'a> {
 
 impl Pipe {
     pub(crate) fn new(now: Duration, from: Endpoint, to: Endpoint, is_from_dialer: bool) -> Self {
-        let in_flight = VecDeque::new();
-        let received = VecDeque::new();
         Self {
             from,
             to,
-            in_flight,
-            received,
+            in_flight: VecDeque::new(),
+            received: VecDeque::new(),
             buffered: 0,
             idle_at: now,
             opened: now,

@@ -68,9 +68,8 @@ mod tests {
         let ttl = Ttl::from_secs(10);
         let answer = &Ok(Response::Granted { id: lease(id), ttl, index: LogIndex(index) });
         let request = &Request::Grant { id: None, ttl };
-        let began = Duration::ZERO;
-        let sent = Duration::ZERO;
-        let answered = Fact::Answered { request, began, sent, answer };
+        let answered =
+            Fact::Answered { request, began: Duration::ZERO, sent: Duration::ZERO, answer };
         history.check(answered).map_err(|broken| broken.property)
     }
 

@@ -380,10 +380,15 @@ fn canary_detached_store_loses_entries() {
 fn canary_small_request_rejected_as_oversized() {
     for key in ["", "key"] {
         let request = &Request::Attach { id: lease(7), items: vec![key.into()] };
-        let by = Asker::Expectation;
         let answer = &Err(RequestError::Refused(Error::EmptyItem));
-        let answered =
-            Kind::Answered { call: 1, by, request, sent: Duration::ZERO, elsewhere: false, answer };
+        let answered = Kind::Answered {
+            call: 1,
+            by: Asker::Expectation,
+            request,
+            sent: Duration::ZERO,
+            elsewhere: false,
+            answer,
+        };
         assert_eq!(Run::new(resources::Resources::new).event(7, answered), !key.is_empty());
     }
 }

@@ -59,10 +59,16 @@ impl<C: Checker> Run<C> {
 
     #[expect(clippy::needless_pass_by_value, reason = "a literal reads better without a borrow")]
     fn answer_fails(&mut self, InFlight(call, sent, request): InFlight, answer: Answer) -> bool {
-        let by = Asker::Expectation;
         let request = &request;
         let answer = &answer;
-        self.emit(Kind::Answered { call, by, request, sent, elsewhere: false, answer })
+        self.emit(Kind::Answered {
+            call,
+            by: Asker::Expectation,
+            request,
+            sent,
+            elsewhere: false,
+            answer,
+        })
     }
 
     fn fails(&mut self, request: Request, answer: Answer) -> bool {

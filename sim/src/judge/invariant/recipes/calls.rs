@@ -123,7 +123,6 @@ impl Calls {
         }
         let client = client.to_owned();
         let call = call.clone();
-        let elapsed = Duration::ZERO;
         let active = Active {
             id,
             client,
@@ -131,7 +130,7 @@ impl Calls {
             began,
             queued: None,
             acquired: None,
-            elapsed,
+            elapsed: Duration::ZERO,
             is_evicted,
             is_over_quota: false,
         };

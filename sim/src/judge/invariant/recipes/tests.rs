@@ -348,9 +348,13 @@ fn early_lag_needs_a_snapshot() {
     assert!(run.report(1, &lag(1, 1)));
     let after = LogIndex(0);
     let applied = LogIndex(2);
-    let digest = Default::default();
-    let changes = Vec::new();
-    let transaction = &Transaction { after, applied, digest, reset: true, changes };
+    let transaction = &Transaction {
+        after,
+        applied,
+        digest: Default::default(),
+        reset: true,
+        changes: Vec::new(),
+    };
     run.fact(3, &Fact::Commit { transaction, revoked: &[], deletes: &[], difference: None });
     assert!(!run.report(1, &lag(1, 1)));
     assert!(run.report(1, &lag(1, 3)) && run.report(1, &lag(2, 1)));

@@ -174,8 +174,8 @@ mod tests {
         let index = LogIndex(1);
         let response = Response::Granted { id: lease(7), ttl, index };
         let asked = millis(0);
-        let came = Duration::ZERO;
-        let served = Fact::Served { request: &request, asked, came, response: &response };
+        let served =
+            Fact::Served { request: &request, asked, came: Duration::ZERO, response: &response };
         history.check(served).map_err(|broken| broken.property)
     }
 
@@ -199,8 +199,12 @@ mod tests {
             let request = Request::GrantOnce { request, ttl: Ttl::from_secs(20) };
             let response = Response::Granted { id, ttl, index };
             let asked = millis(0);
-            let came = Duration::ZERO;
-            let served = Fact::Served { request: &request, asked, came, response: &response };
+            let served = Fact::Served {
+                request: &request,
+                asked,
+                came: Duration::ZERO,
+                response: &response,
+            };
             history.check(served).map_err(|broken| broken.property)
         };
         assert_eq!(acknowledged(id, 10), Ok(Checked::Holds));

@@ -55,9 +55,7 @@ impl Front {
         let (sender, connection) = http.handshake(TokioIo::new(stream)).await.ok()?;
         tokio::spawn(connection);
         let client = client.clone();
-        let requires_leader = false;
-        let has_deadlines = false;
-        Some(Self { client, process, server, sender, requires_leader, has_deadlines })
+        Some(Self { client, process, server, sender, requires_leader: false, has_deadlines: false })
     }
 
     /// `None` if the connection fails. Over HTTP/2 the request is sent even if the future is not polled.
