@@ -16,6 +16,11 @@ use tower::service_fn;
 /// The metadata by which a call requires a leader.
 pub(crate) const REQUIRES_LEADER: &str = "hasleader";
 
+/// The last part of a call's path, such as `Range`.
+pub(crate) fn method_name(path: &str) -> &str {
+    path.rsplit('/').next().unwrap_or_default()
+}
+
 pub(crate) trait Payload: Message + Default + 'static {}
 
 impl<T: Message + Default + 'static> Payload for T {}

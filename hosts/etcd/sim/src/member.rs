@@ -50,7 +50,7 @@ async fn run(seat: ServerSeat, machine: Machine, replica: Replica) {
 fn interceptor(caller: Caller, connection: Connection) -> Interceptor {
     Arc::new(move |request, handler| {
         let caller = caller.clone();
-        let method = request.uri().path().rsplit('/').next().unwrap_or_default().to_owned();
+        let method = grpc::method_name(request.uri().path()).to_owned();
         let observe = move |body: Body| {
             Body::new(body.map_frame(move |frame| {
                 if frame.is_data() {

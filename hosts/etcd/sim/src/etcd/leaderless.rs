@@ -14,7 +14,7 @@ use tonic::body::Body;
 
 use super::{Connection, has_no_leader};
 use crate::describe;
-use crate::grpc::take_message;
+use crate::grpc::{method_name, take_message};
 
 type Responding = BoxFuture<'static, Response<Body>>;
 
@@ -24,7 +24,7 @@ pub(super) fn serve(
     request: Request<Body>,
     serve: impl FnOnce(Request<Body>) -> Responding + Send + 'static,
 ) -> Responding {
-    match request.uri().path().rsplit('/').next().unwrap_or_default() {
+    match method_name(request.uri().path()) {
         "Range" | "Leader" => translate(connection, serve(request), Access::Read),
         "Put" | "DeleteRange" | "Compact" | "LeaseGrant" | "LeaseRevoke" | "Lock" | "Unlock"
         | "Campaign" | "Proclaim" | "Resign" => {

@@ -12,6 +12,7 @@ use tonic::{Code, Status};
 use super::process::ClientProcess;
 use super::{CallEnd, CallId, lock};
 use crate::describe::{self, Subject};
+use crate::grpc::method_name;
 
 pub(super) struct Calls {
     connection: Connection,
@@ -34,7 +35,7 @@ impl Calls {
     }
 
     pub(super) fn handle_start(&mut self, stream: u32, path: &str) {
-        let method = path.rsplit('/').next().unwrap_or_default().to_owned();
+        let method = method_name(path).to_owned();
         let id = lock(&self.process).handle_start(self.connection.clone(), &method);
         self.open.insert(stream, Call { id, method, subject: Subject::default() });
     }
