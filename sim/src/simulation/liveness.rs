@@ -36,8 +36,7 @@ impl Runner {
                 continue;
             };
             if !self.denies_warnings {
-                self.totals().has_warned = true;
-                warn(&format!(
+                self.warn_of_client(&format!(
                     "seed {seed}: {warning}\n  Add `.deny_warnings()` to the simulation to shrink and explain this, or \
                      `.leave_out([{kind:?}])` to accept it.\n  replay: {}",
                     self.invocation.seed_command(seed)
@@ -59,10 +58,15 @@ impl Runner {
             if self.denies_warnings {
                 return Err(Failure::other(text));
             }
-            self.totals().has_warned = true;
-            warn(&text);
+            self.warn_of_client(&text);
         }
         Ok(failures)
+    }
+
+    /// After this the summary no longer calls the run clean.
+    pub(super) fn warn_of_client(&self, text: &str) {
+        self.totals().has_warned = true;
+        warn(text);
     }
 
     pub(super) fn wants(&self, kind: &str) -> bool {

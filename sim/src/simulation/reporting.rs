@@ -59,7 +59,7 @@ impl Runner {
                 if self.denies_warnings {
                     return Ok(Some((warning.kind.clone(), explain(Some(warning))?)));
                 }
-                warn(&format!("{}: {warning}", file.display()));
+                self.warn_of_client(&format!("{}: {warning}", file.display()));
             }
         }
         if let Some(warning) = outcome.idle_faults.warning(&scenario.story) {
