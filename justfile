@@ -59,7 +59,7 @@ mutants *ARGS:
 mutants-campaign most="60" *ARGS:
     cargo sim bugs --mutants {{ most }} --seeds 300 --no-tests --shrink 0s {{ ARGS }}
 
-# counts the seeds that take each branch of the shipped crates, and prints the rarest (docs/internals/testing.md)
+# counts the seeds that take each branch of the shipped crates, and prints the rarest (docs/reference/measurements.md)
 coverage *ARGS:
     python3 -B sim/coverage/rare_branches.py {{ ARGS }}
 

@@ -26,6 +26,12 @@ mod applications {}
 #[doc = include_str!("../use/embedding.md")]
 mod embedding {}
 
+#[doc = include_str!("../use/host-keys.md")]
+mod host_keys {}
+
+#[doc = include_str!("../use/own-log.md")]
+mod own_log {}
+
 #[doc = include_str!("../operate/cluster.md")]
 mod cluster {}
 

@@ -56,7 +56,7 @@ mod tests {
 
     #[test]
     fn guide_has_this_loop() {
-        let guide = include_str!("../../../docs/use/embedding.md");
+        let guide = include_str!("../../../docs/use/own-log.md");
         let (_, block) = guide.split_once("```rust,ignore\nloop {").unwrap();
         let (block, _) = block.split_once("```").unwrap();
         let words = |code: &str| String::from_iter(code.split_whitespace());

@@ -379,7 +379,7 @@ Examples:
   cargo sim replay 17 --events 17.jsonl                its events as data (docs/reference/events.md)
   cargo sim replay 17 --scenario > seed-17.toml        the same as a scenario file
   cargo sim replay seed-17.toml                        a scenario file
-  cargo sim replay flight --html flight.html           what a real engine recorded (docs/use/embedding.md)
+  cargo sim replay flight --html flight.html           what a real engine recorded (docs/operate/monitoring.md)
 
 If a property is violated, the trace has every event of the lease concerned.
 Exit codes: see `cargo sim --help`; also 0 if --until stopped the replay before any failure.";

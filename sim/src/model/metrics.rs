@@ -5,7 +5,7 @@ use std::ops::{Index, IndexMut};
 use strum::{EnumString, IntoStaticStr, VariantArray};
 
 /// An engine metric. Converts to its exported name.
-#[expect(missing_docs, reason = "docs/use/embedding.md describes each")]
+#[expect(missing_docs, reason = "docs/operate/monitoring.md describes each")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug, EnumString, IntoStaticStr, VariantArray)]
 pub enum Metric {
     #[strum(serialize = "lessor_lease_granted_total")]

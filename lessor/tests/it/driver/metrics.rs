@@ -126,9 +126,10 @@ fn two_engines_share_metrics() {
 fn all_metrics_are_documented() {
     let seen = Seen::default();
     seen.run(async |_| {});
-    let manual = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/use/embedding.md");
+    let manual = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/operate/monitoring.md");
     let manual = std::fs::read_to_string(manual).unwrap();
-    let rows = manual.lines().filter_map(|line| line.strip_prefix("| `lessor_"));
+    let section = manual.split("\n## ").find(|it| it.starts_with("Engine metrics")).unwrap();
+    let rows = section.lines().filter_map(|line| line.strip_prefix("| `lessor_"));
     let mut table: Vec<_> =
         rows.map(|row| format!("lessor_{}", row.split('`').next().unwrap())).collect();
     table.sort();
