@@ -132,8 +132,12 @@ semver since="3c44aca":
         --baseline-rev {{ since }} --package lessor --package lessor-spec --package lessor-raft --package lessor-sim \
         --package lessor-etcd $(git cat-file -e {{ since }}:hosts/etcd/sim 2>/dev/null && echo --package lessor-etcd-sim)
 
+# runs the long checks of a release, or the named parts: fresh seeds, banks, API, upgrades, installs (docs/internals/releasing.md)
+release *PARTS:
+    .ci/release {{ PARTS }}
+
 # shows the API changes since the revision `since`, and checks that the crates can be published
-release-check since: deny check-msrv (semver since)
+check-packages since="3c44aca": deny check-msrv
     @cargo public-api --version >/dev/null 2>&1 || { \
         echo "cargo-public-api is missing; run: cargo install --locked cargo-public-api@0.52.0" >&2; \
         exit 1; \

@@ -103,6 +103,8 @@ jobs:
       - run: apt-get update && apt-get install --yes --no-install-recommends procps protobuf-compiler libprotobuf-dev
       - run: PROFILE=dev hosts/etcd/consumers/run probes
       - run: hosts/etcd/sim/guide examples allocators
+      - run: cd examples/scheduler && cargo sim-test --locked
+      - run: cd examples/discovery && cargo sim-test --locked
 
   # Advisories appear without a commit.
   advisories:
