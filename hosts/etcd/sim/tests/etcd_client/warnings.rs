@@ -105,6 +105,19 @@ fn warning_fails_only_if_denied() {
     assert_quiet(service(OnExpiry::GiveUp, u32::MAX).leave_out(["lost-key"]), PAUSE);
 }
 
+/// The test runs the one above in a process of its own, to read what that prints.
+#[test]
+fn summary_counts_warning_of_saved_scenario() {
+    let output = std::process::Command::new(std::env::current_exe().unwrap())
+        .args(["--exact", "--nocapture", "warnings::warning_fails_only_if_denied"])
+        .output()
+        .unwrap();
+    let text = String::from_utf8_lossy(&output.stdout);
+    let verdicts = Vec::from_iter(text.lines().filter_map(|line| line.split_once(": seeds 0..0")));
+    assert_eq!(verdicts.len(), 2, "{text}");
+    assert!(verdicts[0].0.ends_with("passed with warnings") && verdicts[1].0 == "clean", "{text}");
+}
+
 #[test]
 fn seeds_find_and_shrink_a_warning() {
     let directory = tempfile::tempdir().unwrap();
