@@ -255,7 +255,7 @@ impl Figures {
         }
         if before.hits > 0 && found < least {
             return Err(format!(
-                "the campaign found it in {} of {} seeds, less than a third of the earlier lower bound, {:.2} %",
+                "the campaign found it in {} of {} seeds, less than {:.2} %, a third of the earlier lower bound",
                 self.hits,
                 self.seeds,
                 100.0 * least
