@@ -14,7 +14,7 @@ use crate::identity::{Mismatch, Standing, Store};
 const ELECTING_TIMEOUTS: Tick = 10;
 /// How long a member yields before it stops. A follower takes up to two timeouts to notice that its leader is gone.
 const YIELD_TIMEOUTS: Tick = 3;
-/// How long evidence holds unless it is repeated, which gossip does three times in each timeout.
+/// How long evidence holds unless it is repeated, in election timeouts. Gossip repeats it three times per timeout.
 const EVIDENCE_TIMEOUTS: Tick = 2;
 
 /// Evidence that expires. Each deadline is the first tick at which it no longer holds.
@@ -22,7 +22,7 @@ const EVIDENCE_TIMEOUTS: Tick = 2;
 pub(super) struct Admission {
     /// When this process last knew a leader.
     led_at: Option<Tick>,
-    /// An accepted peer says that the group serves.
+    /// Until this tick, an accepted peer vouches that the group serves.
     vouched_until: Tick,
     waits_until: Tick,
     /// When this member began to yield, and the deadline.
@@ -135,8 +135,8 @@ impl Peer {
         }
     }
 
-    /// A later start of this member's store must be that of a copy, because this process has the store locked. Counting
-    /// one start more makes it an old copy, which every peer refuses for good.
+    /// A later start of this member's store must come from a copy, because this process has the store locked. Raising
+    /// this start's count above the rival's makes the rival an old copy, which every peer refuses for good.
     fn overtake(&mut self, rival: Store) {
         if self.standing() >= Standing::Electing
             && self.admission.overtaking.is_none()
@@ -189,7 +189,7 @@ impl Peer {
         Ok(())
     }
 
-    /// `None` if the sender has no objection to this member.
+    /// Returns how the sender's group relates to this member, or `None` if the sender has no objection to this member.
     fn relation(&self, envelope: &Envelope, card: &Card, mismatch: Mismatch) -> Option<Relation> {
         let stores = &self.outbox.stores;
         let lineage = &self.founding.lineage;
@@ -275,7 +275,8 @@ impl Peer {
         })
     }
 
-    /// Whether the accepted process of a member still sends. On a transport without addresses no other can take its place.
+    /// Whether the accepted process of a member still sends. Always false on a transport without addresses, where no
+    /// other process can take its place.
     fn is_running(&self, member: u64) -> bool {
         self.contacts.address(self.settings.member.0).is_some()
             && self.contacts.is_heard(self.now, member)

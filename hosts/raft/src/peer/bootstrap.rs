@@ -30,7 +30,8 @@ pub(super) fn bootstrap(
     let (base, group) = match (settings.founders.len(), applied.0) {
         (0, 0) => ((0, 0), 0),
         (_, 0) => (INITIAL_BASE, settings.group),
-        // Above the terms of `LocalLog`, none of which exceeds its index.
+        // The term equals the index, so it is at least as high as the terms of `LocalLog`, none of which exceeds its
+        // index.
         (1, applied) => ((applied, applied), recovered(true)),
         (2.., applied) if founding.has_unique_index => ((applied, applied), recovered(false)),
         _ => return Err(RaftError::NotEmpty),
@@ -56,8 +57,8 @@ pub(super) fn bootstrap(
     })
 }
 
-/// Completes or abandons an interrupted snapshot installation. Returns the event that brings the leases up to the
-/// start of the log, if they are behind it.
+/// Completes or abandons an interrupted snapshot installation. Returns the event that brings the lease store up to the
+/// start of the log, if it is behind that.
 pub(super) fn reconcile(
     saved: &mut Saved,
     applied: LogIndex,
@@ -91,7 +92,7 @@ pub(super) fn reconcile(
     }
 }
 
-/// Everything that the log has and the leases lack, as if it were committed.
+/// Returns the events for everything that the log has and the lease store lacks, as if it were all committed.
 pub(crate) fn unapplied(mut saved: Saved, applied: LogIndex) -> Result<Vec<LogEvent>, RaftError> {
     let mut events = Vec::from_iter(reconcile(&mut saved, applied, &mut Batch::default())?);
     let entries = saved.entries.iter().filter(|entry| entry.index > applied.0);

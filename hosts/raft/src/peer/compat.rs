@@ -25,7 +25,8 @@ impl Peer {
         self.meet(from, Relation::Newer, Standing::Serving, is_meant && self.voters().votes(from.0))
     }
 
-    /// The fence for an old member whose group has started since this one serves, and expects this member here.
+    /// Returns the fence that stops a peer of the older group and of a protocol before 7. The peer gets one only if its
+    /// group started after this one began to serve, and expects this member at this address.
     pub(super) fn legacy_fence(
         &mut self,
         to: MemberId,
@@ -49,7 +50,7 @@ pub(super) fn is_fence(envelope: &Envelope) -> bool {
     envelope.directory().and_then(Directory::newest) == Some(FENCE_INDEX)
 }
 
-/// Only a leader's heartbeat shows that its group serves.
+/// Infers the card of a peer before protocol 7. Only a leader's heartbeat shows that the peer's group serves.
 pub(super) fn infer_card(envelope: &Envelope) -> Option<Card> {
     let standing = match &envelope.message {
         _ if envelope.protocol >= PROTOCOL => return None,

@@ -7,7 +7,7 @@ use tracing::warn;
 use super::Tick;
 use crate::codec::CHUNK_PROTOCOL;
 
-/// A minute, at the default tick.
+/// The time before a warning is repeated: a minute at the default tick.
 const WARNING_INTERVAL: Tick = 600;
 
 #[derive(Default)]
@@ -44,7 +44,8 @@ impl Contacts {
         self.0.entry(member).or_default().address = address;
     }
 
-    /// Whether to send a notice now. One in each tick is enough, and two members cannot bounce them any faster.
+    /// Whether to send a notice now. One per tick is enough, and the limit keeps two members from answering each
+    /// other's notices in a tight loop.
     pub(super) fn poll_notice(&mut self, now: Tick, member: u64) -> bool {
         self.0.entry(member).or_default().last_notice.replace(now) != Some(now)
     }

@@ -20,7 +20,7 @@ pub(super) struct ElectionTimer {
     failures: u32,
     /// The last term with a known leader, or the term at start-up. Any later one is an undecided election.
     decided: Option<u64>,
-    /// A term whose election a peer has given up.
+    /// A term whose election a peer has given up, so that its timeout allows no time for fsync.
     abandoned: Option<u64>,
 }
 
@@ -134,8 +134,8 @@ impl StallDetector {
         let is_stalled = self.unsaved.iter().any(|sample| {
             sample.quorum_took.is_some_and(|took| now - sample.appended >= timeout + 3 * took)
         });
-        // A quorum that was slow may only have been down, and no further entry may come to show that. A no-op does.
-        // Probes alone cause no further one, or a slow leader would never be idle.
+        // A quorum that was slow may only have been down, and no further entry may come to show that, so the leader
+        // appends a no-op as a probe. Probes alone cause no further probe, or a slow leader would never be idle.
         if !is_stalled
             && self.unsaved.back().is_some_and(|last| last.quorum_took >= Some(timeout))
             && self.unsaved.iter().any(|sample| !sample.is_probe)

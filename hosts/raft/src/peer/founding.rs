@@ -17,18 +17,18 @@ pub(crate) struct Founding {
     pub(crate) lineage: Lineage,
     /// See [`Config::recovery_tag`](crate::Config::recovery_tag).
     pub(crate) tag: u64,
-    /// Whether this process has met an older group of an earlier release that served, or was there first.
+    /// Whether this process has met an older group, on an earlier release, that was serving or had started first.
     pub(super) has_met_incumbent: bool,
-    /// Whether no other founder's restored store has this one's index.
+    /// Whether this restored store has an index that no other founder's store has.
     pub(crate) has_unique_index: bool,
     pub(crate) requires_all: bool,
-    /// Granted pre-votes, which raft-rs gets only when all are there.
+    /// Granted pre-votes. They are held back from raft-rs until every founder has granted one.
     grants: BTreeMap<u64, Message>,
 }
 
 impl Peer {
-    /// After a unanimous election every founder's store is known, so none can be replaced by an empty one unnoticed.
-    /// Of restored founders only the one with the highest index can win it, and the others take its snapshot.
+    /// After a unanimous election every founder's store is known, so none can be replaced by an empty one unnoticed. Of
+    /// restored founders only the one with the highest index can win it, and the others install its snapshot.
     pub(super) fn needs_all_founders(&self) -> bool {
         let last = self.node.store().last();
         let founding = &self.founding;

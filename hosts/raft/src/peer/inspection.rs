@@ -11,15 +11,15 @@ pub struct Stats {
     pub snapshots_sent: u64,
     /// The size of the uncompacted log.
     pub log_bytes: u64,
-    /// The part of it that the lease store lacks, and that cannot be compacted yet.
+    /// The part of `log_bytes` that the lease store lacks, and that cannot be compacted yet.
     pub unapplied_bytes: u64,
-    /// The part of it that waits for the disk.
+    /// The part of `log_bytes` that is not yet durable.
     pub unsaved_bytes: u64,
     /// The size of the largest message received.
     pub largest_message: u64,
-    /// The number of voters in its configuration.
+    /// The number of voters in the member's configuration.
     pub voters: usize,
-    /// The snapshots that it is taking, sending or receiving.
+    /// The number of snapshots that the member is taking, sending or receiving.
     pub snapshots: usize,
 }
 

@@ -16,7 +16,7 @@ use crate::knobs;
 use crate::limits::LogLimits;
 use crate::storage::cache::entry_bytes;
 
-/// Lives while raft-rs leads one term.
+/// The state of a leader. It exists while raft-rs leads one term.
 pub(super) struct Leader {
     pub(super) term: u64,
     pub(super) replication: Replication,
@@ -27,14 +27,14 @@ pub(super) struct Leader {
     pub(super) address_index: u64,
     /// When the last no-op was appended to test the disks, and its index.
     pub(super) disk_probe: Option<(Tick, u64)>,
-    /// Whether a sign of a hung disk has yet to be followed by a probe.
+    /// Whether the disk is suspected of hanging, and no probe has been appended since.
     needs_probe: bool,
     stall: StallDetector,
     /// The applied index, and since when entries have waited behind it.
     applied: (u64, Tick),
     /// For how long followers have waited for a snapshot from this member's disk.
     blocked_for: Tick,
-    /// Not appended yet.
+    /// The proposals that are not appended yet.
     proposals: VecDeque<Entry>,
     proposal_bytes: u64,
 }
@@ -70,7 +70,8 @@ impl Leader {
         }
     }
 
-    /// Appends a no-op. A heartbeat response says nothing about a disk; acknowledging this does.
+    /// Appends a no-op. A heartbeat response says nothing about a follower's disk, but the acknowledgement of an entry
+    /// does.
     pub(super) fn probe_disks(&mut self, now: Tick, node: &mut Node) {
         // Before the barrier, a sole voter may not have saved its term, and could reuse this index in it after a crash.
         if self.barrier.is_some() && node.propose(Vec::new(), Vec::new()).is_ok() {
@@ -109,7 +110,7 @@ impl Leader {
         }
     }
 
-    /// The `blocked` followers wait for a snapshot from this member's disk.
+    /// Advances the leader's timers. The `blocked` followers wait for a snapshot from this member's disk.
     pub(super) fn handle_tick(
         &mut self,
         now: Tick,
@@ -125,14 +126,15 @@ impl Leader {
         if applied != self.applied.0 || applied >= node.raft.raft_log.applied {
             self.applied = (applied, now);
         } else if now - self.applied.1 == timeout / 2 {
-            // The disk may have hung under the lease store. Then this entry is not saved either, which shows below.
+            // The disk may have hung under the lease store. Then the probe is not saved either, which the stall
+            // detector below notices.
             self.suspect_disk();
         }
         self.blocked_for = if blocked.is_empty() { 0 } else { self.blocked_for + 1 };
         if self.blocked_for == timeout.div_ceil(2) {
             self.suspect_disk();
         }
-        // Repeated, because raft-rs drops proposals during a leadership transfer.
+        // The probe is retried on each tick, because raft-rs drops proposals during a leadership transfer.
         if self.needs_probe {
             self.probe_disks(now, node);
         }
@@ -165,8 +167,8 @@ pub(super) struct RoleTracker {
     reads: BTreeSet<Confirmation>,
 }
 
-/// The engine answers `demote` when it is told that it follows, so that is put off until a successor serves. It is safe:
-/// like any deposed leader, the engine gets no read confirmed and no proposal appended.
+/// The engine answers `demote` when it is told that it follows, so that role change is delayed until a successor
+/// serves. The delay is safe: like any deposed leader, the engine gets no read confirmed and no proposal appended.
 struct Handover {
     term: u64,
     deadline: Tick,

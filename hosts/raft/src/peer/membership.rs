@@ -37,7 +37,7 @@ impl Peer {
         address: &str,
     ) -> Result<bool, GroupError> {
         self.poll_add(member)?;
-        // What the member says of itself counts more.
+        // An address that the member has announced itself takes precedence.
         if self.contacts.address(member.0).is_none() {
             self.contacts.handle_address(member.0, Some(address.to_owned()));
         }
@@ -138,7 +138,8 @@ impl Peer {
         self.node.store().last()
     }
 
-    /// Whether the lease store has what is left of the log up to `index`. `None` while it is getting there.
+    /// Returns the result of a flush up to `index`, or to the log's end if that is lower. Returns `None` while the
+    /// lease store is still catching up.
     pub(crate) fn poll_flush(&self, index: u64) -> Option<Flush> {
         let index = index.min(self.last_index());
         let undecided = index.saturating_sub(self.node.raft.raft_log.committed);
@@ -169,7 +170,8 @@ impl Peer {
         }
     }
 
-    /// Followers exchange no Raft messages, so without this they would not know each other's stores.
+    /// Sends gossip to all known members. Followers exchange no Raft messages, so without it they would not know each
+    /// other's stores.
     pub(super) fn gossip(&mut self) {
         let own = self.node.raft.id;
         let mut targets: BTreeSet<u64> = self.voters().all().collect();
@@ -221,7 +223,8 @@ impl Peer {
             ConfChangeType::AddNode => {}
         }
         if self.leads() && !self.voters().has(self.node.raft.id) {
-            // raft-rs would panic without its own progress. It keeps voting: the others may not know of this yet.
+            // raft-rs would panic without its own progress. This member keeps voting, because the others may not know
+            // of its removal yet.
             self.node.raft.become_follower(self.node.raft.term, INVALID_ID);
             self.track_leadership();
         }
@@ -256,13 +259,13 @@ impl Peer {
         &self.node.store().voters
     }
 
-    /// No change is in flight, and the last one is saved. Before that, a removed member must not be switched off: after a
-    /// crash this one could still need its vote.
+    /// Whether no change is in flight, and the last one is durable. Before that, a removed member must not be switched
+    /// off: after a crash this member could still need its vote.
     fn is_settled(&self) -> bool {
         !self.node.raft.has_pending_conf() && self.persistence.is_durable(self.voters_batch)
     }
 
-    /// One change at a time; the next poll repeats one that is dropped.
+    /// Proposes a change unless another is pending. The next poll retries a change that was dropped.
     fn propose_change(&mut self, node_id: u64, change_type: ConfChangeType) {
         if !self.node.raft.has_pending_conf() {
             let change = ConfChange { change_type, node_id, ..ConfChange::default() };

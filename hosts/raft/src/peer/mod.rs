@@ -65,11 +65,11 @@ pub(crate) struct Peer {
     now: Tick,
     /// The last entry that the engine has applied.
     applied: LogIndex,
-    /// The last of those that the lease store has. Only they may be compacted.
+    /// The last applied entry that the lease store has. Only entries up to it may be compacted.
     stored: LogIndex,
-    /// When that has changed, if no idle checkpoint has followed.
+    /// When `stored` last changed, if no idle checkpoint has followed.
     stored_at: Option<Tick>,
-    /// When it last responded to a heartbeat.
+    /// When this member last responded to a heartbeat.
     responded: Option<Tick>,
     persistence: Persistence,
     outbox: Outbox,
@@ -161,7 +161,7 @@ impl Peer {
         };
         peer.announce_stores();
         match first_event {
-            // The leases must not know of a log that a power loss could take away.
+            // The lease store must not apply an entry of a log that is not yet durable.
             Some(event) if is_new => peer.persistence.defer().event = Some(event),
             Some(event) => peer.outbox.event(event),
             None => {}
@@ -227,7 +227,7 @@ impl Peer {
                 self.node.raft.become_follower(term, INVALID_ID);
             }
         } else if self.persistence.has_term(term) || self.node.raft.leader_id != INVALID_ID {
-            // An election takes no time while this member's own vote waits for the disk.
+            // The election timer is paused while this member's own vote waits for the disk.
             let may_campaign = self.may_campaign() && !self.listens_for_old_group();
             self.election.handle_tick(
                 &mut self.node,
@@ -282,7 +282,7 @@ impl Peer {
             Some(Control::ChunkAck(ack)) => self.sender.handle_ack(from.0, &ack),
             None => {}
         }
-        // Term 0 would make raft-rs take it for a local message.
+        // raft-rs would treat a message with term 0 as a local one.
         if let Some(message) = message
             .filter(|message| (message.from, message.to) == (from.0, own.0) && message.term > 0)
         {
@@ -303,7 +303,7 @@ impl Peer {
         self.persistence.handle_saved(self.now);
     }
 
-    /// The lease store has everything up to here, durably with the next batch.
+    /// The lease store has everything up to `applied`. The next batch makes that durable.
     pub(crate) fn handle_applied(&mut self, applied: LogIndex) {
         if applied > self.stored {
             self.stored_at = Some(self.now);
@@ -317,12 +317,12 @@ impl Peer {
         self.receiver.handle_applied(&mut self.node, applied.0);
     }
 
-    /// The engine has applied everything up to here, but only in memory.
+    /// The engine has applied everything up to `applied`, but only in memory.
     pub(crate) fn handle_deferred(&mut self, applied: LogIndex) {
         self.applied = applied;
     }
 
-    /// Takes the snapshot that [`LogEvent::StateWanted`] asked for.
+    /// Receives the snapshot that [`LogEvent::StateWanted`] asked for.
     pub(crate) fn handle_state(&mut self, state: StateAt) {
         self.sender.handle_state(state, &mut self.outbox);
     }
@@ -406,7 +406,7 @@ impl Peer {
             }
         }
         self.sender.fill_windows(self.limits, &mut self.outbox);
-        // First, because an fsync takes longest.
+        // The save goes out first, because an fsync takes longest.
         Ok(match self.persistence.poll_save(self.now) {
             Some(batch) => Some(Output::Save(Box::new(batch))),
             None => self.outbox.pop(),
@@ -417,7 +417,8 @@ impl Peer {
         self.now
     }
 
-    /// From [`resign`](Self::resign) until another member campaigns, or the attempt times out.
+    /// Whether a handover is in progress: from [`resign`](Self::resign) until another member campaigns, or the attempt
+    /// times out.
     pub(crate) fn is_handing_over(&self) -> bool {
         self.leads() && self.roles.is_handing_over(self.node.raft.term)
     }
@@ -432,7 +433,7 @@ impl Peer {
         }
     }
 
-    /// What raft-rs refuses, such as a response from a removed member, counts as lost.
+    /// Passes a message to raft-rs. One that raft-rs refuses, such as a response from a removed member, counts as lost.
     fn step(&mut self, message: Message) -> Result<(), RaftError> {
         use MessageType as Type;
         if self.is_waiting()
@@ -489,7 +490,7 @@ impl Peer {
             (Type::MsgSnapshot, _) => self.handle_chunk(message.from, Chunk::of_message(message)),
             (Type::MsgAppend, _) if self.receiver.is_installing() => {}
             (Type::MsgTimeoutNow, _) if is_restoring => {}
-            // A follower would forward it with its term set, and panic.
+            // Only the leader handles `MsgTransferLeader`. A follower would forward it with its term set, and panic.
             (Type::MsgTransferLeader, Some(_))
             | (
                 Type::MsgAppend
@@ -507,9 +508,10 @@ impl Peer {
     }
 
     fn step_heartbeat(&mut self, heartbeat: Message) {
-        // A leader of protocol 4 resends entries for each response, so its responses stay behind the saves.
+        // A leader of protocol 4 resends entries for each response, so responses to it wait for the pending saves.
         let skips_disk = self.contacts.is_upgraded(heartbeat.from);
-        // One follows each commit. Its response would tell the leader nothing that an earlier one of this tick has not.
+        // A heartbeat announces each commit. A response to it would tell the leader nothing that an earlier response in
+        // this tick has not.
         let is_announcement = heartbeat.context.is_empty()
             && heartbeat.commit > self.node.raft.raft_log.committed
             && self.responded == Some(self.now);
@@ -597,7 +599,7 @@ impl Peer {
             }
             committed.push(codec::decode_entry(entry)?);
         }
-        // A snapshot that is being installed includes them.
+        // A snapshot that is being installed already includes these entries.
         if !self.receiver.is_installing() {
             self.outbox.event(LogEvent::Committed(committed));
         }
@@ -650,7 +652,7 @@ impl Peer {
             end = needed.max(log.index_keeping(self.limits.pinned_log()));
         }
         end = end.min(applied);
-        // In steps, because each one rewrites the metadata.
+        // The log is compacted in large steps, because each one rewrites the metadata.
         if end > base.saturating_add(keep / 4)
             || log.bytes_after(base) - log.bytes_after(end) > self.limits.log / 16
         {
@@ -675,7 +677,7 @@ impl Peer {
         self.node.raft.promotable() && is_saved && !self.is_restoring() && !self.is_waiting()
     }
 
-    /// From the start of a snapshot installation until the restarted log is durable.
+    /// Whether a snapshot is being restored: from the start of its installation until the restarted log is durable.
     fn is_restoring(&self) -> bool {
         let log = &self.node.raft.raft_log;
         self.receiver.is_installing() || log.applied + 1 < log.first_index()

@@ -14,22 +14,22 @@ use crate::storage::snapshot::Job;
 /// What the caller of a peer must do.
 pub(crate) enum Output {
     Send(MemberId, Vec<u8>),
-    /// Entries or snapshot data, behind which a heartbeat must not wait.
+    /// Sends entries or snapshot data, behind which a heartbeat must not wait.
     SendBulk(MemberId, Vec<u8>),
-    /// For the sender of the last message, which was refused.
+    /// Replies to the sender of the last message, which was refused.
     Reply(MemberId, Vec<u8>),
-    /// The sender of the last message is this member, so its address can be trusted.
+    /// The sender of the last message is the given member, so its address can be trusted.
     Accepted(MemberId),
-    /// This member has this store.
+    /// The given member has this store.
     Store(MemberId, Store),
-    /// One at a time; call `handle_saved` when it is durable.
+    /// Saves a batch, one at a time. The caller calls `handle_saved` when it is durable.
     Save(Box<Batch>),
-    /// Run it and call `handle_job`.
+    /// The caller runs the job, and passes its result to `handle_job`.
     Job(Box<Job>),
     Event(LogEvent),
     /// The group has committed this address.
     Address(MemberId, String),
-    /// This member was removed.
+    /// The given member was removed.
     Disconnect(MemberId),
 }
 

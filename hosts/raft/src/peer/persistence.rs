@@ -8,7 +8,7 @@ use raft::eraftpb::{HardState, Message};
 use super::Tick;
 use crate::storage::disk::Batch;
 
-/// Batches are numbered from 1.
+/// Tracks the log's batches, which are numbered from 1, and the work that waits for each.
 pub(super) struct Persistence {
     open: Batch,
     open_number: u64,
@@ -20,11 +20,11 @@ pub(super) struct Persistence {
     /// The latest term and vote, and the batch that has them.
     vote: (u64, u64),
     vote_batch: u64,
-    /// At most one per batch.
+    /// The work that waits for a batch, with that batch's number. There is at most one element per batch.
     deferred: VecDeque<(u64, Deferred)>,
 }
 
-/// What follows once a batch is durable.
+/// The work to do once a batch is durable.
 #[derive(Default)]
 pub(super) struct Deferred {
     /// The number of the last `Ready` of raft-rs.
@@ -84,7 +84,7 @@ impl Persistence {
         }
     }
 
-    /// What follows once everything written so far is durable.
+    /// Returns the work to do once everything written so far is durable.
     pub(super) fn defer(&mut self) -> &mut Deferred {
         if self.deferred.back().is_none_or(|(batch, _)| *batch < self.required) {
             self.deferred.push_back((self.required, Deferred::default()));

@@ -13,7 +13,7 @@ use super::{Node, Tick};
 use crate::knobs;
 use crate::storage::cache::entry_bytes;
 
-/// Lives for one term of leadership.
+/// The leader's replication state, which exists for one term.
 pub(super) struct Replication {
     followers: BTreeMap<u64, Follower>,
     election_timeout: Tick,
@@ -23,18 +23,18 @@ pub(super) struct Replication {
 
 #[derive(Default)]
 struct Follower {
-    /// When it last responded. Other messages prove only that it can send.
+    /// When the follower last responded. Its other messages prove only that it can send.
     responded: Option<Tick>,
     /// The last index and the size of each unacknowledged append.
     in_flight: VecDeque<(u64, u64)>,
     in_flight_bytes: u64,
-    /// The commit index that it was told.
+    /// The last commit index that was sent to the follower.
     told_commit: u64,
-    /// Its match index at the last tick, if it was behind then.
+    /// The follower's match index at the last tick, if it was behind then.
     behind_at: Option<u64>,
-    /// The commit index that it is to reach next, and when that was current.
+    /// The commit index that the follower must reach next, and when that index was current.
     goal: Option<(u64, Tick)>,
-    /// It has everything that was committed at this time.
+    /// The follower has everything that was committed at this tick.
     current_as_of: Option<Tick>,
 }
 
@@ -201,7 +201,7 @@ impl Replication {
             && 2 * voters.iter().filter(is_active).count() <= voters.len()
     }
 
-    /// Whether it responds, and has saved what was committed two election timeouts ago.
+    /// Whether the follower responds, and has saved what was committed two election timeouts ago.
     pub(super) fn is_caught_up(&self, now: Tick, id: u64) -> bool {
         let as_of = self.followers.get(&id).and_then(|follower| follower.current_as_of);
         self.is_responsive(now, id) && is_within(now, as_of, 2 * self.election_timeout)

@@ -1,4 +1,4 @@
-//! What a member would start with, for `status` and for the simulator.
+//! The log with which a member would start, for `status` and for the simulator.
 
 use std::collections::BTreeSet;
 
@@ -16,20 +16,20 @@ use crate::storage::journal_file::JournalFile;
 /// The Raft log of a store and its journal.
 #[derive(Debug)]
 pub struct SavedLog {
-    /// The member that has written it.
+    /// The member that wrote the log.
     pub member: MemberId,
-    /// Whether it refuses to start.
+    /// Whether the store is barred, so that the member refuses to start.
     pub is_barred: bool,
     /// The entries up to this one are compacted.
     pub base: LogIndex,
-    /// Those after it.
+    /// The entries after `base`.
     pub entries: Vec<Entry>,
     /// The term and index of the last entry, by which votes are granted.
     pub last: (Term, LogIndex),
     /// The last entry that the member knows to be committed.
     pub committed: LogIndex,
     voters: BTreeSet<MemberId>,
-    /// The later changes of those.
+    /// The configuration changes that follow `voters`, each with its index.
     changes: Vec<(LogIndex, ConfChange)>,
 }
 

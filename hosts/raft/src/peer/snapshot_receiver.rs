@@ -57,7 +57,8 @@ impl SnapshotReceiver {
         matches!(self.state, State::Idle)
     }
 
-    /// Meanwhile the member must neither append nor campaign. It may vote, by the log that it has acknowledged.
+    /// During an installation the member must neither append nor campaign. It may vote, based on the log that it has
+    /// acknowledged.
     pub(super) fn is_installing(&self) -> bool {
         matches!(self.state, State::Installing { .. })
     }
@@ -176,7 +177,7 @@ impl SnapshotReceiver {
             node.raft.restore(message.get_snapshot().clone()),
             "the log changed during an installation"
         );
-        // Acknowledges it, if the sender still leads.
+        // This acknowledges the snapshot, if the sender still leads.
         let _ = node.step(message);
         self.state = State::Idle;
     }
@@ -189,7 +190,7 @@ impl SnapshotReceiver {
         }
     }
 
-    /// `None` if the job was of an earlier transfer, or has failed.
+    /// Returns the download and the job's result, or `None` if the job belongs to an earlier transfer or has failed.
     fn job_result<T>(
         &mut self,
         node: &Node,

@@ -20,12 +20,12 @@ use crate::storage::spool::Spool;
 #[derive(Default)]
 pub(super) struct SnapshotSender {
     source: Source,
-    /// By follower.
+    /// The transfers in progress, by follower ID.
     transfers: BTreeMap<u64, Transfer>,
     started: u64,
 }
 
-/// The next snapshot. A request outlives the term in which it was made.
+/// The progress of the next snapshot. A request outlives the term in which it was made.
 #[derive(Clone, Copy, Default, PartialEq)]
 enum Source {
     #[default]
@@ -37,7 +37,8 @@ enum Source {
 struct Transfer {
     header: SnapshotHeader,
     spool: Spool,
-    /// Protocol 4 takes a snapshot as one message, and acknowledges only its installation.
+    /// False for a follower of protocol 4, which receives a snapshot as one message and acknowledges only its
+    /// installation.
     is_chunked: bool,
     attempt: u64,
     sent: u64,
@@ -136,7 +137,7 @@ impl SnapshotSender {
             return;
         };
         let configuration = node.store().voters.clone();
-        // It must carry the configuration of its own index.
+        // A snapshot must carry the configuration at its own index.
         let Some(term) = node.store().term_of(index).filter(|_| index >= configuration.at) else {
             return;
         };
@@ -188,7 +189,7 @@ impl SnapshotSender {
         let Some((&to, transfer)) = found else { return };
         transfer.pending_reads -= 1;
         match data {
-            // The transfer went back while this was read.
+            // The transfer was rewound while this chunk was being read.
             Ok(_) if offset >= transfer.sent => {}
             Ok(data) if transfer.is_chunked => {
                 outbox.send_control(to, &transfer.chunk(offset, data));

@@ -19,7 +19,7 @@ use crate::storage::disk::{self, Batch, Saved};
 use crate::storage::snapshot::{Job, Spools};
 use crate::{GroupError, MemberState, Settings};
 
-/// With limits so low that windows fill, and a snapshot has several chunks.
+/// Opens a peer with limits so low that windows fill, and a snapshot has several chunks.
 fn open(settings: &Settings, saved: Option<Saved>, applied: u64) -> Peer {
     let limits = LogLimits { log: 4 << 10 };
     Peer::new(
@@ -364,8 +364,8 @@ fn single_history_under_membership_churn() {
     assert!(changes > 100 && sizes.len() > 2, "{changes} changes, groups of {sizes:?} members");
 }
 
-/// The entries that it acknowledged are then only on the leader. With a lagging member it could otherwise form a quorum
-/// that loses them.
+/// After a wipe, the entries that the member acknowledged are only on the leader. If it were accepted, it could form a
+/// quorum with a lagging member and lose them.
 #[test]
 fn wiped_member_is_ignored() {
     for seed in 0..50 {
@@ -569,7 +569,7 @@ fn slow_disks_keep_and_elect_leader() {
 fn crash_during_snapshot_install() {
     for steps in 0..4 {
         let (mut world, leader, follower) = World::with_lagging_follower();
-        // It runs jobs but saves nothing, so it stops before the first durable step.
+        // The follower runs jobs but saves nothing, so it stops before the first durable step.
         world.machine(follower).fsync = u64::MAX;
         for _ in 0..30 {
             world.run(1);

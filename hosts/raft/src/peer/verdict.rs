@@ -11,10 +11,10 @@ pub(super) struct Encounter {
     pub(super) is_in_peers_place: bool,
 }
 
-/// What the other process's group is to this member.
+/// How the other process's group relates to this member.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Relation {
-    /// Its own group, which knows another store of this member, or a later start.
+    /// This member's own group, which knows another store of this member, or a later start.
     Own,
     /// A group from before the recovery that founded this member's.
     Older,
@@ -27,13 +27,13 @@ pub(super) enum Relation {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Verdict {
-    /// The member goes on.
+    /// The member logs a warning and keeps running.
     Warn,
-    /// It takes no part in elections while the encounter lasts.
+    /// The member takes no part in elections while the encounter lasts.
     Wait,
-    /// It waits, and stops unless its own group turns out to serve.
+    /// The member waits, and stops unless its own group turns out to serve.
     Yield,
-    /// It stops if so many voters refuse it that it has no quorum.
+    /// The member stops if so many voters refuse it that it has no quorum.
     Count,
     Stop,
 }
