@@ -34,7 +34,7 @@ impl Caller {
         matches!(self, Self::Watch { has_begun: true, .. })
     }
 
-    /// Whether it is a watch that waits for an index that the client has seen.
+    /// Whether this is a watch that waits for an index that the client has seen.
     pub(super) fn is_resuming(&self) -> bool {
         matches!(self, Self::Watch { watcher, has_begun: false } if watcher.min_index > LogIndex(0))
     }
@@ -52,7 +52,8 @@ impl Caller {
     }
 }
 
-/// Whether a second copy could have an effect of its own. A renew's TTL counts from the first.
+/// Whether a retry could have an effect of its own. A renew is safe to retry, because its TTL counts from the first
+/// attempt.
 fn is_write(request: &Request) -> bool {
     use Request::{Items, LeaseOf, Leases, Lookup, Renew, TimeToLive};
     !matches!(

@@ -68,8 +68,9 @@ fn reasons(errors: &[(String, io::Error)]) -> String {
 /// Connects to a group from a process that is not a member. Sessions, locks, elections and watches work on the handle as on
 /// a member's own.
 ///
-/// It returns once a member has accepted it. From then on the client follows the leader and reconnects by itself, on the
-/// current tokio runtime, until it is [stopped](Handle::stop) or its last handle is dropped. That ends only the client.
+/// The call returns once a member has accepted the client. From then on the client follows the leader and reconnects by
+/// itself, on the current tokio runtime, until it is [stopped](Handle::stop) or its last handle is dropped. That ends
+/// only the client.
 ///
 /// Renews and reads move to a new leader unnoticed, and watches report `Lagged`. A write is never repeated: if its
 /// connection breaks, it fails with `Unknown`. `promote`, `demote` and `expired` are refused.
@@ -120,7 +121,7 @@ pub async fn connect_with(config: ClientConfig) -> Result<Handle, ConnectError> 
     }
 }
 
-/// Also returns the result of the first connection attempts.
+/// Starts a client. Returns its handle, and a receiver for the result of the first connection attempts.
 pub fn start_client(
     config: ClientConfig,
     platform: &Arc<dyn Platform>,
@@ -157,7 +158,7 @@ struct Client {
     platform: Arc<dyn Platform>,
     addresses: Vec<String>,
     writers: BTreeMap<usize, Writer>,
-    /// Until `connect` returns: its caller, and the links that have failed.
+    /// The caller of `connect` and the errors of the links that have failed, until `connect` returns.
     opening: Option<(Opened, BTreeMap<usize, io::Error>)>,
     _links: Vec<Task>,
 }
@@ -176,7 +177,7 @@ impl Client {
             };
             tokio::select! {
                 biased;
-                // Before the calls, so that none goes to a connection that is known to be closed.
+                // Events come before calls, so that no call goes to a connection that is known to be closed.
                 Some((link, event)) = inbox.recv() => self.handle_event(link, event),
                 call = proxy.recv(), if !is_stopping => match call {
                     Some(call) => {
@@ -221,7 +222,8 @@ impl Client {
         self.finish_opening();
     }
 
-    /// Waits for the leader if it may still come, since the watches that begin elsewhere would lag.
+    /// Lets `connect` return once the leader is connected or every address was tried. A watch that began at another
+    /// member would lag.
     fn finish_opening(&mut self) {
         let is_decided = |(_, failed): &mut (Opened, BTreeMap<usize, io::Error>)| {
             let is_tried = |link| failed.contains_key(&link) || self.writers.contains_key(&link);

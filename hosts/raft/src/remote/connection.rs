@@ -1,4 +1,4 @@
-//! Serves the calls of one client. What the client does not read stays within its own limits.
+//! Serves the calls of one client. Replies that the client does not read are bounded by its connection's own limits.
 
 use std::collections::BTreeMap;
 use std::convert::{Infallible, identity};
@@ -20,7 +20,7 @@ use crate::limits::MAX_CALL_BYTES;
 use crate::transport::frame::{Connection, FrameReader};
 use crate::transport::platform::timeout;
 
-/// A connection is closed if a reply finds no room for so long.
+/// A connection is closed if its reply queue stays full for this long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns why the connection has ended.
@@ -109,7 +109,7 @@ impl<'a> Client<'a> {
             } else {
                 let (work, abort) = abortable(async move { (id, self.dispatch(id, call).await) });
                 in_flight.insert(id, (cost, abort));
-                // They share one task, whose budget would make every ready one yield in turn.
+                // The calls share one task, whose tokio budget would make every ready call yield in turn.
                 running.push(tokio::task::unconstrained(work));
             }
         }
@@ -150,7 +150,8 @@ impl<'a> Client<'a> {
         // Locks must not wait for a large read.
         let is_large = matches!(&scope, Scope::Prefix(prefix) if !prefix.key().starts_with(QUEUES));
         if is_large && min_index > LogIndex(0) {
-            // The index may never come, so it must not wait for it while it has the turn.
+            // The log may never reach the index, so the watch waits for it before it takes the permit for large
+            // replies.
             self.subscribe(Scope::Item(QUEUES.into()), min_index).await?;
         }
         let mut turn = self.turn(is_large).await;

@@ -25,7 +25,7 @@ pub(super) enum Event {
     Closed(io::Error),
 }
 
-/// Dropping it closes the connection.
+/// The sending side of a connection. Dropping it closes the connection.
 pub(super) struct Writer {
     pub(super) frames: mpsc::Sender<Vec<u8>>,
     _is_wanted: oneshot::Sender<()>,

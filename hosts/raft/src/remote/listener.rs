@@ -24,21 +24,22 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(200);
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct ClientListener {
-    /// Where it listens, such as `10.0.0.7:7401`. It is not the members' port.
+    /// The address to listen on, such as `10.0.0.7:7401`. It must differ from the peer port.
     pub address: String,
     /// The member's certificate for clients, and the authorities that sign theirs. These must not be the
     /// [group's](Config::security). Default: no TLS, which is allowed only on loopback.
     pub security: Security,
     /// Allows an address beyond loopback without TLS: any host that reaches it can revoke every lease. Default false.
     pub allow_insecure: bool,
-    /// Further clients are refused. Keep it below the process's limit of open files. Default 512.
+    /// The maximum number of client connections; further clients are refused. Keep it below the process's limit of open
+    /// files. Default 512.
     pub max_connections: usize,
     /// Whether clients may send [host commands](Handle::host). Your tables must then survive any payload. Default false.
     pub allow_host_commands: bool,
 }
 
 impl ClientListener {
-    /// This address, with everything else at its default.
+    /// Creates the settings for this address, with everything else at its default.
     #[must_use]
     pub fn new(address: impl Into<String>) -> Self {
         Self {
@@ -50,7 +51,7 @@ impl ClientListener {
         }
     }
 
-    /// Checks it against the security of the members' port.
+    /// Checks these settings against the security of the peer port.
     #[doc(hidden)]
     pub fn check(&self, of_members: &Security) -> Result<(), OpenError> {
         let host =
@@ -73,12 +74,12 @@ impl ClientListener {
 /// A bound port.
 pub struct ClientPort {
     incoming: Listener,
-    /// Serves its connections.
+    /// The server for the port's connections.
     pub server: Arc<ClientServer>,
 }
 
 impl ClientPort {
-    /// Listens. A connection takes one permit of `connections`.
+    /// Binds the port. Each connection takes one permit of `connections`.
     pub async fn bind(
         listener: &ClientListener,
         config: &Config,
@@ -111,7 +112,7 @@ impl ClientPort {
         })
     }
 
-    /// Keeps the port only as long as the guard.
+    /// Returns the port with a guard that closes it when dropped.
     pub(crate) fn guarded(self) -> (Self, PortGuard) {
         let (incoming, guard) = PortGuard::wrap(self.incoming);
         (Self { incoming, ..self }, guard)

@@ -47,7 +47,7 @@ pub(super) enum KindRecord {
     Incompatible,
 }
 
-/// Who leads, as far as one member knows.
+/// The term and its leader, as far as one member knows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(super) struct View {
     pub(super) term: Term,
@@ -69,7 +69,7 @@ pub(super) enum EventRecord {
     Revoked(Item, LeaseId),
 }
 
-/// With a group's name, only a member of that group accepts it.
+/// Encodes a client's hello. If it names a group, only a member of that group accepts it.
 pub(super) fn hello(group: Option<&str>) -> Vec<u8> {
     [MAGIC, &to_postcard(&(OLDEST, group, NEWEST))].concat()
 }
@@ -91,7 +91,7 @@ pub(super) fn check_hello(frame: &[u8], group: &str) -> Result<u16, String> {
     }
 }
 
-/// A refusal begins alike in all versions.
+/// Encodes a member's response to a hello. A refusal begins with the same bytes in all versions.
 pub(super) fn welcome(verdict: &Result<(MemberId, View), Rejection>) -> Vec<u8> {
     let kind = verdict.as_ref().err().map(|why| to_postcard(&KindRecord::of(why)));
     let verdict = verdict.as_ref().map_err(Rejection::to_string);
@@ -170,7 +170,7 @@ impl Reply {
 }
 
 impl ScopeRecord {
-    /// The engine assumes that a range is ordered.
+    /// Whether the member may watch this scope. The engine assumes that a range is ordered.
     pub(super) fn is_valid(&self) -> bool {
         let fits = |item: &Item| item.key().len() <= MAX_WATCH_KEY_BYTES;
         match self {
@@ -194,7 +194,7 @@ pub(super) struct Load {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Cost {
     Renew,
-    /// With the size of its frame.
+    /// A request other than a renew, with the size of its frame.
     Request(usize),
     Watch,
 }
@@ -210,7 +210,7 @@ impl Cost {
 }
 
 impl Load {
-    /// Returns false, and adds nothing, if there is no room. The last request may exceed the bytes.
+    /// Returns false, and adds nothing, if there is no room. The last request may exceed the byte limit.
     pub(super) fn try_add(&mut self, cost: Cost) -> bool {
         if !self.has_room(cost) {
             return false;
@@ -274,7 +274,7 @@ impl From<ScopeRecord> for Scope {
 }
 
 impl EventRecord {
-    /// `None` for an event that this protocol lacks. The watch then lags.
+    /// Returns `None` for an event that this protocol lacks. The watch then lags.
     pub(super) fn of(event: WatchEvent) -> Option<Self> {
         Some(match event {
             WatchEvent::Holders(all) => Self::Holders(all),

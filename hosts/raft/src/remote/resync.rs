@@ -1,8 +1,9 @@
 //! Finds the watches that wait for a log index that a recovery of the cluster has lost.
 //!
-//! A member cannot tell that from its own lag, and a watch that began too early would show a lock a stale queue. So the
-//! client writes: a new entry has a higher index than any that it has seen, unless entries were lost. The write is the grant
-//! of an empty lease, which members of every protocol serve and forward.
+//! A member cannot distinguish lost entries from its own lag, and a watch that began too early would give a lock a
+//! stale view of its queue. So the client probes with a write: a new entry has a higher index than any that it has
+//! seen, unless entries were lost. The write is the grant of an empty lease, which members of every protocol serve and
+//! forward.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,7 +17,7 @@ use super::server::Outcome;
 /// A watch is stalled if two checks in a row find it waiting at a member.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Knows watches by their wire IDs.
+/// The state of the check for stalled watches, which are identified by their wire IDs.
 #[derive(Default)]
 pub(super) struct Resync {
     next_check: Option<Instant>,
@@ -29,7 +30,7 @@ pub(super) struct Resync {
 }
 
 impl Resync {
-    /// A watch with a minimum index has yet to begin.
+    /// Schedules a check, because a watch with a minimum index has yet to begin.
     pub(super) fn schedule(&mut self, now: Instant) {
         self.next_check.get_or_insert(now.saturating_add(CHECK_INTERVAL));
     }
@@ -38,7 +39,7 @@ impl Resync {
         self.next_check
     }
 
-    /// Takes the watches that wait at a member. Returns a probe to send if one of them is stalled.
+    /// Checks the watches that are `waiting` at a member. Returns a probe to send if one of them is stalled.
     pub(super) fn handle_timeout(
         &mut self,
         waiting: BTreeSet<u64>,
@@ -53,7 +54,7 @@ impl Resync {
         })
     }
 
-    /// The end of the log, and the watches that need wait for no later index.
+    /// Returns the end of the log as the probe found it, and the watches that need not wait for a later index.
     pub(super) fn poll_index(&mut self) -> Option<(LogIndex, BTreeSet<u64>)> {
         let response = self.probe.as_mut()?.0.try_recv();
         let (_, watches) = self.probe.take_if(|_| response != Err(TryRecvError::Empty))?;

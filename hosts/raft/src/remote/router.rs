@@ -20,28 +20,28 @@ use crate::limits::MAX_WATCH_KEY_BYTES;
 
 /// Nothing was done, and the caller may retry.
 const NOT_SENT: RequestError = RequestError::NotPrimary { leader: None };
-/// Before a read or renew goes to the same member again.
+/// The delay before a read or renew is retried at the same member.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 pub(super) struct Router {
     request_timeout: Duration,
     /// The open connections, by the position of their address.
     links: BTreeMap<usize, Link>,
-    /// Why each other link has none.
+    /// The last failure of each link that is not connected.
     failures: BTreeMap<usize, Rejection>,
     /// The link that gets new calls.
     target: Option<usize>,
-    /// By the handle's ID.
+    /// The pending calls, by the ID that the handle gave them.
     calls: BTreeMap<u64, Pending>,
     /// The calls that wait for a link or for room on it: renews, other requests and watches.
     waiting: [BTreeSet<u64>; 3],
     /// The reads and renews that no leader has served, with the time of their next attempt.
     retries: VecDeque<(Instant, u64)>,
-    /// Of requests and the starts of watches, the earliest first.
+    /// The deadlines of requests and of the starts of watches, the earliest first.
     deadlines: VecDeque<(Instant, u64)>,
     watches: usize,
     resync: Resync,
-    /// Probes count down, so that their IDs are none of the handle's.
+    /// Probe IDs count down, so that they do not collide with the handle's IDs.
     last_probe_id: u64,
     /// A call that is sent again gets a new ID on the wire.
     last_wire_id: u64,
@@ -51,16 +51,16 @@ pub(super) struct Router {
 struct Link {
     member: MemberId,
     view: View,
-    /// By wire ID. A request stays until its response, even if its caller has gone.
+    /// The calls in flight, by wire ID. A request stays until its response, even if its caller has gone.
     in_flight: BTreeMap<u64, (u64, Cost)>,
     load: Load,
 }
 
 struct Pending {
     caller: Caller,
-    /// Its link and wire ID.
+    /// The call's link and wire ID, while it is in flight.
     sent: Option<(usize, u64)>,
-    /// What it returns if its deadline passes while it is not in flight.
+    /// The error that the call returns if its deadline passes while it is not in flight.
     error: RequestError,
 }
 
@@ -88,7 +88,7 @@ impl Router {
         self.calls.len() > self.watches
     }
 
-    /// The requests that it holds, and the room on links that no call uses.
+    /// Returns the number of pending requests, plus the slots on links that no pending call accounts for.
     pub(super) fn pending(&self) -> usize {
         let taken: usize = self.links.values().map(|link| link.load.calls()).sum();
         let sent = self.calls.values().filter(|pending| pending.sent.is_some()).count();
@@ -168,7 +168,7 @@ impl Router {
         }
     }
 
-    /// Returns the request that it has made on its own, if any.
+    /// Handles the timers that are due. Returns the router's own probe request, if it has made one.
     pub(super) fn handle_timeout(&mut self, now: Instant) -> Option<Request> {
         while let Some((_, id)) = self.deadlines.pop_front_if(|(deadline, _)| *deadline <= now) {
             self.expire(now, id);
@@ -236,7 +236,7 @@ impl Router {
     fn expire(&mut self, now: Instant, id: u64) {
         let Some(pending) = self.calls.get(&id).filter(|it| !it.caller.has_begun()) else { return };
         let error = match (&pending.caller, pending.sent) {
-            // Its caller would only start over, so a slow listing would never arrive.
+            // The watch does not time out: its caller would only start over, so a slow listing would never arrive.
             (caller, Some(_)) if caller.is_resuming() => {
                 let next = now.saturating_add(self.request_timeout.max(RETRY_DELAY));
                 return self.deadlines.push_back((next, id));
@@ -247,7 +247,8 @@ impl Router {
         self.remove(id).expect("it is pending").caller.fail(error, self.timeout_cause());
     }
 
-    /// Without a connection, a member that refuses says more than one that is down.
+    /// Returns the cause of a timeout. Without a connection, a member's refusal is more informative than a member that
+    /// is down.
     fn timeout_cause(&self) -> Rejection {
         let failures = self.failures.values().filter(|_| !self.is_connected());
         let refusals = failures.clone().filter(|it| it.kind() != RejectionKind::Unavailable);
@@ -317,7 +318,8 @@ impl Router {
         }
     }
 
-    /// Takes back the calls of a link that has closed or lost its role. Only a write still waits for an open one.
+    /// Withdraws the calls of a link that has closed or is no longer the target. Only writes keep waiting on a link
+    /// that is still open.
     fn recall(&mut self, link: usize) {
         let is_open = self.links.contains_key(&link);
         let is_recalled = |pending: &Pending| {
@@ -330,13 +332,13 @@ impl Router {
         }
     }
 
-    /// Gives up on a call's member. It is sent again unless its caller could tell.
+    /// Withdraws a call from its member, and queues it again unless its caller could notice the retry.
     fn withdraw(&mut self, id: u64) {
         match self.remove(id).expect("it is pending").caller {
             caller @ Caller::Request(..) if caller.is_write() => {
                 caller.respond(Err(RequestError::Unknown));
             }
-            // Dropping its sender makes it lag.
+            // Dropping the watch's sender makes it report `Lagged`.
             Caller::Watch { has_begun: true, .. } => {}
             caller @ (Caller::Request(..) | Caller::Watch { .. }) => {
                 self.watches += usize::from(matches!(caller, Caller::Watch { .. }));

@@ -19,19 +19,19 @@ use crate::transport::handshake::{Endpoint, HANDSHAKE_TIMEOUT};
 use crate::transport::platform::{Platform, Stream, Task, timeout};
 use crate::{Group, Security, Status, knobs, lock};
 
-/// A new term under the same leader is no change of the role.
+/// The status is also polled at this interval, because a new term under the same leader is not a role change.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What executes the calls of clients.
+/// Executes the calls of clients.
 pub trait Engine: Send + Sync {
-    /// For watches; `None` if the member has ended.
+    /// Returns the handle for watches, or `None` if the member has ended.
     fn handle(&self) -> Option<Handle>;
 
     /// Executes a request, or says why a client may not make it.
     fn request(&self, request: Request) -> BoxFuture<'_, Result<Outcome, Rejection>>;
 }
 
-/// What an engine responds.
+/// An engine's response to a request.
 pub type Outcome = Result<Response, RequestError>;
 
 /// Serves clients on any byte streams.
@@ -45,12 +45,12 @@ pub struct ClientServer {
     view_changed: Notify,
     handshakes: Mutex<VecDeque<Task>>,
     has_client: Notify,
-    /// Has no permits; closing it ends all connections.
+    /// A semaphore without permits. Closing it ends all connections.
     open: Semaphore,
 }
 
 impl ClientServer {
-    /// A connection takes one permit of `connections`.
+    /// Creates a server. Each connection takes one permit of `connections`.
     pub fn new(
         member: MemberId,
         group: &str,

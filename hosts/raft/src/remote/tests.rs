@@ -139,7 +139,7 @@ fn only_a_watch_that_has_begun_lags() {
     );
     router.handle_reply(Instant::ZERO, 2, Reply::View(view(2, 2)));
     assert_eq!((begun.len(), begun.is_closed(), waiting.is_closed()), (1, true, false));
-    // Both end at the old leader.
+    // Both watches are cancelled at the old leader.
     assert_eq!(sent(&mut router), [(1, 1), (1, 2), (2, 3)]);
 }
 
@@ -188,7 +188,7 @@ fn only_a_watch_ahead_of_the_log_is_lowered() {
     assert_eq!(sent(&mut router), []);
     let now = next_timeout(&mut router);
     assert_eq!(sent(&mut router), [(1, 3)]);
-    // Its index may be newer than the probe's.
+    // The index of a watch that is sent after the probe may be newer than the probe's.
     let _later = resume(&mut router, 70, LogIndex(70));
     sent(&mut router);
     let granted = Response::Granted { id: LEASE, ttl: Ttl::from_secs(1), index: LogIndex(19) };
@@ -202,7 +202,7 @@ fn only_a_watch_ahead_of_the_log_is_lowered() {
 
 const FIXTURES: [&str; 2] = ["client-protocol-1.txt", "client-protocol-2.txt"];
 
-/// The bytes of a frame's meaning, and that meaning.
+/// Decodes a frame, and returns its re-encoded bytes and its meaning.
 fn transcode(kind: &str, frame: &[u8]) -> Option<(Vec<u8>, String)> {
     match kind {
         "hello" => protocol::check_hello(frame, "leases")
