@@ -39,7 +39,7 @@ impl BackupSource {
         run_blocking(&*self.platform, move || copy.finish_backup()).await
     }
 
-    /// Writes wait for this local copy, but not for its download.
+    /// Copies the store into a spool. Writes wait for this local copy, but not for its download.
     pub(crate) async fn spool(&self) -> Result<Spool, LogError> {
         self.capture(self.spools.create()).await
     }
@@ -118,7 +118,7 @@ impl NewFile {
         if self.len % 512 == 32 {
             self.content.set_len(self.len - 32)?;
         }
-        // These would name the temporary file, and give the remedy for a live store.
+        // These errors would name the temporary file, and give the remedy for a live store.
         self.files.open_store(&self.temporary, DEFAULT_CACHE_BYTES).map_err(|error| {
             if let BackendError::Foreign { found: why, .. }
             | BackendError::Damaged { what: why, .. } = &error
@@ -156,7 +156,7 @@ impl Write for NewFile {
 
 impl Drop for NewFile {
     fn drop(&mut self) {
-        // It is gone if it has got its name.
+        // The temporary file is already gone if it was renamed.
         let _ = self.files.remove(&self.temporary);
     }
 }

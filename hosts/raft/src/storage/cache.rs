@@ -12,7 +12,7 @@ pub(crate) struct Cache {
     base: (u64, u64),
     /// Each entry with the total size of all before it, compacted ones included.
     entries: VecDeque<(u64, Entry)>,
-    /// As it was loaded; raft-rs reads it once.
+    /// The hard state as it was loaded; raft-rs reads it once.
     hard_state: HardState,
     pub(crate) voters: Voters,
 }
@@ -84,7 +84,7 @@ impl Cache {
         self.entries.get(self.count_up_to(index)).map_or(0, |(start, _)| self.end() - start)
     }
 
-    /// The lowest index after which the entries take no more than this.
+    /// Returns the lowest index after which the entries take no more than `bytes`.
     pub(crate) fn index_keeping(&self, bytes: u64) -> u64 {
         let end = self.end();
         self.base.0 + self.entries.partition_point(|(start, _)| end - start > bytes) as u64

@@ -59,7 +59,7 @@ pub(crate) struct Saved {
     pub(crate) directory: Directory,
     pub(crate) installing: Option<SnapshotMetadata>,
     pub(crate) inline_snapshot: Option<Snapshot>,
-    /// If it has a journal, the last of `entries`, which only that has.
+    /// The last of `entries`, which only the journal has; `None` if the store has no journal.
     pub(crate) journalled: Option<Batch>,
 }
 
@@ -110,7 +110,7 @@ impl Batch {
         self.entries.extend(entries);
     }
 
-    /// Puts the entries of an earlier batch, which has nothing else, before its own.
+    /// Prepends the entries of an earlier batch, which must hold nothing else.
     pub(crate) fn after(mut self, earlier: Self) -> Self {
         if !self.clears {
             let own = std::mem::replace(&mut self.entries, earlier.entries);
@@ -119,8 +119,8 @@ impl Batch {
         self
     }
 
-    /// Its record in the journal, if it has only entries. A no-op is no record: a leader appends one to test the disks,
-    /// which must include the store and its write lock.
+    /// Returns the batch's journal record, if it has only entries. A no-op bypasses the journal: a leader appends one
+    /// to test the disks, and that test must include the store and its write lock.
     pub(crate) fn record(&self) -> Option<Vec<u8>> {
         let Self {
             hard_state: None,
@@ -150,7 +150,7 @@ impl Batch {
         Some(record).filter(|record| !record.is_empty())
     }
 
-    /// Restarts the log after a snapshot that the leases have.
+    /// Restarts the log after a snapshot that the lease store has.
     pub(crate) fn restore(&mut self, snapshot: &SnapshotMetadata) {
         self.base = Some((snapshot.index, snapshot.term));
         self.voters = Some(Voters::of(snapshot));
@@ -186,7 +186,7 @@ pub(crate) fn lift_bar(database: &Database) -> Result<bool, RaftError> {
     Ok(true)
 }
 
-/// Returns when the batch is durable, with the label of the journal that takes the entries after it.
+/// Returns when the batch is durable, with the label of the journal that will hold the entries after it.
 pub(crate) fn save(
     database: &Database,
     member: MemberId,
@@ -340,12 +340,12 @@ pub fn saved_starts(database: &Database, member: MemberId) -> Option<u32> {
     Some(saved_stores(database).ok()??.starts_of(member.0))
 }
 
-/// `None` if the store has no log.
+/// Returns `None` if the store has no log.
 pub(crate) fn saved_stores(database: &Database) -> Result<Option<Stores>, RaftError> {
     open_meta(database)?.map(|meta| required(&meta, "stores", record)).transpose()
 }
 
-/// `None` if the store has no log.
+/// Returns `None` if the store has no log.
 fn open_meta(database: &Database) -> Result<Option<Meta>, RaftError> {
     let meta = match database.begin_read().map_err(failed)?.open_table(META) {
         Err(TableError::TableDoesNotExist(_)) => return Ok(None),

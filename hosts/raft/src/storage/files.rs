@@ -25,7 +25,7 @@ pub trait FileSystem: Debug + Send + Sync {
     fn create_temporary(&self, directory: &Path) -> io::Result<(PathBuf, Box<dyn StorageBackend>)>;
     /// Creates a private directory and its parents, durably.
     fn create_directory(&self, path: &Path) -> io::Result<()>;
-    /// Whether a path names anything.
+    /// Whether a path exists.
     fn exists(&self, path: &Path) -> io::Result<bool>;
     /// Renames a file, replacing `to`.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
@@ -35,11 +35,11 @@ pub trait FileSystem: Debug + Send + Sync {
     fn remove(&self, path: &Path) -> io::Result<()>;
     /// Fsyncs a directory.
     fn sync_directory(&self, path: &Path) -> io::Result<()>;
-    /// The path without symlinks, or as it is if it names nothing.
+    /// Returns the path without symlinks, or unchanged if it does not exist.
     fn resolve(&self, path: &Path) -> PathBuf;
     /// Where the snapshots of a store are spooled; `None` for memory.
     fn spool_directory<'a>(&self, store: &'a Path) -> Option<&'a Path>;
-    /// The space that is left in a directory, if the file system tells.
+    /// Returns the free space in a directory, if the file system reports it.
     fn free_bytes(&self, directory: &Path) -> Option<u64>;
     /// The size of a new journal, in whole blocks of 4 KiB.
     fn journal_bytes(&self) -> u64;
@@ -74,7 +74,7 @@ impl FileSystem for SystemFiles {
     }
 
     fn create_temporary(&self, directory: &Path) -> io::Result<(PathBuf, Box<dyn StorageBackend>)> {
-        // Unlike the next, this error does not name the temporary file.
+        // Unlike the next call's error, this one does not name the temporary file.
         fs::metadata(directory)?;
         let (file, path) = NamedTempFile::new_in(directory)?.keep()?;
         Ok((path, OpenFile::of(file)?.content))

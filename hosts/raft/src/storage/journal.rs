@@ -41,7 +41,7 @@ pub(crate) struct Journal {
     label: Label,
     /// The first free sector.
     end: u32,
-    /// That of the last write.
+    /// The header of the last write.
     written: Header,
 }
 
@@ -73,8 +73,8 @@ struct Header {
 }
 
 impl Journal {
-    /// Fills the whole storage, so that an append needs neither space nor a change of metadata. It takes records after
-    /// the first [`restart`](Self::restart).
+    /// Fills the whole storage, so that an append needs neither space nor a change of metadata. The journal accepts
+    /// records after the first [`restart`](Self::restart).
     pub(crate) fn create(storage: Box<dyn StorageBackend>, id: u64) -> io::Result<Self> {
         let sectors =
             u32::try_from(storage.len()? / SECTOR_BYTES as u64).map_err(io::Error::other)?;
@@ -150,7 +150,7 @@ pub(crate) fn read(
             }
         }
     }
-    // `None` for a corrupt one.
+    // A corrupt sector is `None`.
     let mut sectors = Vec::new();
     let mut mismatch = None;
     for (sector, number) in bytes.as_chunks().0.iter().zip(0..) {
@@ -192,7 +192,7 @@ pub(crate) fn read(
     Ok(())
 }
 
-/// Whole blocks, and at least one.
+/// Returns the number of sectors for a record of `len` bytes, rounded up to whole blocks, and at least one block.
 fn sectors_for(len: u32) -> u32 {
     let sectors = (len as usize).div_ceil(DATA_BYTES).max(1);
     u32::try_from(sectors).expect("it is less than `len`").next_multiple_of(BLOCK_SECTORS)

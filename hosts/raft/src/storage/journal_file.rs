@@ -17,18 +17,18 @@ use crate::{OpenError, RaftError, lock};
 
 /// The file of a journal, which displays as its name. Its methods block.
 pub trait JournalFile: Display + Send + Sync {
-    /// Opens it for reading.
+    /// Opens the file for reading.
     fn open(&self) -> io::Result<Box<dyn StorageBackend>>;
-    /// Creates or reuses it, gives it a length in whole blocks of 4 KiB, and fsyncs its directory. `None` if the member
-    /// is to write no journal.
+    /// Creates or reuses the file, gives it a length in whole blocks of 4 KiB, and fsyncs its directory. Returns `None`
+    /// if the member must run without a journal.
     fn create(&self) -> io::Result<Option<Box<dyn StorageBackend>>>;
-    /// Deletes it.
+    /// Deletes the file.
     fn remove(&self) -> io::Result<()>;
     /// Whether the created file was deleted, renamed or replaced, so that a restart would not find it.
     fn is_unlinked(&self) -> bool {
         false
     }
-    /// Whether its file system has so many bytes free.
+    /// Whether the journal's file system has this many bytes free.
     fn has_room(&self, _bytes: u64) -> bool {
         true
     }
@@ -37,12 +37,12 @@ pub trait JournalFile: Display + Send + Sync {
 /// Wraps the storage of a journal, to inject faults.
 pub(crate) type WrapJournal = fn(Box<dyn StorageBackend>) -> Box<dyn StorageBackend>;
 
-/// `<store>.journal`.
+/// The journal file `<store>.journal`.
 pub struct BesideStore {
     files: Arc<dyn FileSystem>,
     store: PathBuf,
     path: PathBuf,
-    /// `None` if it is only read.
+    /// Wraps the journal's storage; `None` if the journal is only read.
     wrap: Option<WrapJournal>,
     /// Identifies the created file.
     is_at: Mutex<Option<Box<IsAt>>>,
@@ -51,13 +51,13 @@ pub struct BesideStore {
 impl BesideStore {
     /// Without `wrap`, the member reads an existing journal but writes none.
     pub fn new(files: Arc<dyn FileSystem>, store: &Path, wrap: Option<WrapJournal>) -> Self {
-        // The same place, whichever symlink or working directory the store is opened through.
+        // The journal has the same path, whichever symlink or working directory the store is opened through.
         let store = files.resolve(store);
         let path = store.with_added_extension("journal");
         Self { files, store, path, wrap, is_at: Mutex::default() }
     }
 
-    /// Renames it to `<store>.journal.damaged`.
+    /// Renames the journal to `<store>.journal.damaged`.
     pub(crate) fn set_aside(&self) -> io::Result<()> {
         self.files.rename(&self.path, &self.path.with_added_extension("damaged"))
     }
@@ -70,7 +70,7 @@ impl JournalFile for BesideStore {
 
     fn create(&self) -> io::Result<Option<Box<dyn StorageBackend>>> {
         let Some(wrap) = self.wrap else { return Ok(None) };
-        // It holds the same data as the store.
+        // The journal gets the store's permissions, because it holds the same data.
         let OpenFile { content, is_at } = match self.files.create(&self.path, Some(&self.store)) {
             // Only the store itself needs to be writable.
             Err(error) if matches!(error.kind(), PermissionDenied | ReadOnlyFilesystem) => {

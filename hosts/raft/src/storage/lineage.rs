@@ -17,7 +17,7 @@ const ROW: Row = Row { table: "raft.lineage", format: 1 };
 /// Stored and gossiped in this layout. It is the default in a group that was never recovered.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub(crate) struct Lineage {
-    /// The IDs that the stores of the earlier groups have drawn.
+    /// The random IDs of the earlier groups' stores.
     ancestors: BTreeSet<u32>,
     /// The log index of the recovery. Of two related groups, the newer has the higher one.
     pub(crate) founded_at: u64,

@@ -13,12 +13,12 @@ use crate::codec::to_postcard;
 
 const ROW: Row = Row { table: "raft.origin", format: 1 };
 
-/// Stored in this layout.
+/// The group that a store has left, and at which index. It is stored in this layout.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Origin {
     /// The ID of the old group; 0 if it is unknown.
     pub(crate) parent: u64,
-    /// The index at which the store has left it, and a new log starts.
+    /// The index at which the store left the old group, and at which a new log starts.
     pub(crate) index: u64,
     /// If the store was restored, a hash that is equal for all restores of one backup.
     pub(crate) backup: Option<u64>,
@@ -41,7 +41,7 @@ impl Origin {
     }
 }
 
-/// Members compare these, so the algorithm must not change.
+/// Members compare these hashes, so the algorithm must not change.
 pub(crate) fn hash(value: &impl Serialize) -> u64 {
     let mut hasher = SipHasher13::new();
     hasher.write(&to_postcard(value));

@@ -20,11 +20,11 @@ pub(crate) struct Image {
     pub(crate) index: u64,
     pub(crate) spool: Spool,
     pub(crate) len: u64,
-    /// The leases end no later than here.
+    /// The encoded leases end at or before this offset.
     pub(crate) leases_len: u64,
 }
 
-/// Jobs run one at a time, in order. The number names the transfer.
+/// Jobs run one at a time, in order. `transfer` identifies the snapshot transfer.
 pub(crate) enum Job {
     Encode(StateAt),
     Read { transfer: u64, spool: Spool, offset: u64, len: u64 },
@@ -47,7 +47,7 @@ pub struct Spools(Option<Arc<Exchange>>);
 pub(super) struct Exchange {
     pub(super) directory: Option<PathBuf>,
     pub(super) outgoing: Mutex<Option<Image>>,
-    /// Positioned at the host's bytes; `None` if there are none.
+    /// The received snapshot, positioned at the host's bytes; `None` if there are none.
     pub(super) incoming: Mutex<Option<Spool>>,
 }
 

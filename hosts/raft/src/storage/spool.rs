@@ -43,7 +43,7 @@ impl Spool {
         self.with(|content| content.seek(SeekFrom::End(0)))
     }
 
-    /// Fewer bytes only at the end.
+    /// Reads `len` bytes at `offset`, or fewer if the spool ends first.
     pub(crate) fn read_at(&self, offset: u64, len: u64) -> io::Result<Vec<u8>> {
         let len = len.min(self.len()?.saturating_sub(offset));
         let mut bytes = vec![0; usize::try_from(len).map_err(io::Error::other)?];

@@ -19,7 +19,7 @@ use crate::{RaftError, lock};
 /// What a checkpoint may write: the journal's entries, and the unsynced pages in a cache of the default size.
 const CHECKPOINT_BYTES: u64 = 32 << 20;
 
-/// Its methods block.
+/// The log's storage: the redb file and the journal. Its methods block.
 pub(crate) struct Store {
     database: Arc<Database>,
     member: MemberId,
@@ -28,7 +28,7 @@ pub(crate) struct Store {
 }
 
 enum State {
-    /// Before the first batch. After a crash it has the entries of the last journal.
+    /// No batch has been saved yet. After a crash, `journalled` has the entries of the last journal.
     Opened {
         journal_id: u64,
         journalled: Option<Batch>,
@@ -38,12 +38,13 @@ enum State {
         journalled: Batch,
     },
     WithoutJournal,
-    /// Also after a failed write, which is never retried: a second fsync may succeed without the data.
+    /// The log is closed, or a write has failed. A failed write is never retried: a second fsync may succeed without
+    /// the data.
     Closed,
 }
 
 impl Store {
-    /// Reads the log and writes nothing. It is `None` if the store has never been part of a group.
+    /// Reads the log and writes nothing. The log is `None` if the store is not in a group.
     pub(crate) fn open(
         database: Arc<Database>,
         member: MemberId,
@@ -70,20 +71,21 @@ impl Store {
 
     /// Returns when the batch is durable.
     pub(crate) fn save(&self, batch: Batch) -> Result<(), RaftError> {
-        // A failed write ends the member, which on a full disk can still serve reads and renews.
+        // An optional batch is skipped on a full disk: a failed write would end the member, which can still serve reads
+        // and renews.
         if batch.is_optional
             && self.file.as_ref().is_some_and(|file| !file.has_room(CHECKPOINT_BYTES))
         {
             return Ok(());
         }
-        // Before the write, which would hide it.
+        // This check precedes the write, which would hide that the journal was overwritten.
         self.drop_journal_if("overwritten", |journal, _| journal.is_overwritten())?;
         self.write(batch)?;
-        // After the write, so that none is acknowledged from an unlinked file.
+        // This check follows the write, so that no batch is acknowledged from an unlinked file.
         self.drop_journal_if("removed or replaced", |_, file| file.is_unlinked())
     }
 
-    /// Goes on without a journal that a restart would not find as it was written.
+    /// Checkpoints and continues without the journal, if a restart would not find it as it was written.
     fn drop_journal_if(
         &self,
         what: &str,
