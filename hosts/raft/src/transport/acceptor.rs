@@ -23,7 +23,7 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(200);
 pub(super) struct Acceptor {
     pub(super) endpoint: Endpoint,
     pub(super) own: Hello,
-    /// Known once the log has started.
+    /// The identity of this member's store, which is known once the log has started.
     pub(super) store: Arc<SetOnce<Callee>>,
     pub(super) inbox: mpsc::Sender<(MemberId, Inbound)>,
     pub(super) service: Arc<OnceLock<Service>>,
@@ -32,7 +32,7 @@ pub(super) struct Acceptor {
 }
 
 pub(super) enum Inbound {
-    /// With the address that its sender gave.
+    /// A message, with the address that its sender gave.
     Message(Vec<u8>, Arc<str>),
     /// A member has connected, and gave this as its address.
     Address(String),
@@ -58,7 +58,8 @@ impl Acceptor {
                 }
             };
             if has_evicted {
-                // Lets the evicted close, and the others read what has arrived before they are the oldest.
+                // Yielding lets the evicted connections close, and the others read what has arrived before they become
+                // the oldest.
                 yield_now().await;
             }
         }
@@ -113,7 +114,7 @@ impl Acceptor {
         };
         tokio::select! {
             biased;
-            // First, so that a stream of messages cannot starve it.
+            // The keepalive loop comes first, so that a stream of messages cannot starve it.
             () = writer.keepalive_loop() => {}
             () = recv_loop => {}
         }

@@ -12,7 +12,7 @@ pub enum Activity {
     Vote {
         /// The term of the election.
         term: Term,
-        /// Who gets the vote.
+        /// The member that gets the vote.
         candidate: MemberId,
     },
     /// The sender tells the receiver to take over.

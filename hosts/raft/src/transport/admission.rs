@@ -30,7 +30,7 @@ pub(super) struct Admission {
 
 /// The place of one connection, through which its task reports.
 pub(super) struct Slot {
-    /// Weak, because the table owns the task that owns this.
+    /// The reference is weak, because the table owns the task that owns this slot.
     table: Weak<Mutex<Table>>,
     clock: Arc<AtomicU64>,
     usage: Arc<Mutex<Usage>>,

@@ -25,7 +25,8 @@ enum Frame {
 }
 
 impl StreamDescriber {
-    /// For the bytes from the side that dialled, or else for those to it.
+    /// Creates a describer for the bytes that the dialling side sends if `is_from_dialer`, and otherwise for those that
+    /// it receives.
     #[must_use]
     pub fn new(is_from_dialer: bool) -> Self {
         let next = if is_from_dialer { Frame::Hello } else { Frame::HelloReply };
@@ -51,7 +52,7 @@ impl StreamDescriber {
 }
 
 impl Frame {
-    /// Also moves on to the kind of frame that follows.
+    /// Describes a frame, and advances to the kind of frame that follows it.
     fn describe(&mut self, frame: &[u8]) -> String {
         let text = match self {
             Self::Hello => Hello::decode(frame).map(|hello| {

@@ -31,9 +31,9 @@ pub(super) struct Dialer {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Source {
     LastWorking,
-    /// Before those that the member gives, because it may be a tunnel that only this host has.
+    /// The configured address precedes those that the member gives, because it may be a tunnel that only this host has.
     Configured,
-    /// From its handshake. It works before a quorum can commit the address.
+    /// The address from the member's handshake. It works before a quorum can commit the address.
     Announced,
     Replicated,
 }
@@ -120,7 +120,7 @@ impl Dialer {
         }
     }
 
-    /// Each address once, the preferred one first.
+    /// Returns the member's distinct addresses, the preferred one first.
     pub(super) fn addresses(&self, member: MemberId) -> VecDeque<String> {
         let mut distinct = VecDeque::new();
         for address in lock(&self.addresses).get(&member).into_iter().flat_map(BTreeMap::values) {

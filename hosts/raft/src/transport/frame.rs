@@ -11,7 +11,7 @@ use super::platform::{Platform, Stream, timeout};
 use crate::knobs;
 
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
-/// The system would take minutes to notice a black hole.
+/// The read timeout. The operating system would take minutes to notice a black hole.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(crate) struct Connection {
@@ -50,7 +50,7 @@ impl FrameReader {
         }
     }
 
-    /// A frame may take any time, as long as bytes keep arriving.
+    /// Reads one frame. There is no timeout as long as bytes keep arriving.
     pub(crate) async fn read(&mut self, max_len: u32) -> io::Result<Vec<u8>> {
         let len = timeout(&*self.platform, IDLE_TIMEOUT, self.stream.read_u32_le()).await??;
         if len > max_len {

@@ -15,7 +15,7 @@ use crate::limits::MAX_HANDSHAKE_BYTES;
 
 const MAGIC: &[u8] = b"lessor-raft\0";
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The waits before each repetition of a handshake that the peer cut off.
+/// The delay before each retry of a handshake that the peer cut off.
 const RETRY_DELAYS_MS: [u64; 5] = [5, 10, 20, 40, 80];
 /// The beginnings of three refusals. Callers match them, so they are part of the protocol.
 const OTHER_PROTOCOL: &str = "protocol ";
@@ -34,13 +34,13 @@ impl Refusal {
         error.get_ref()?.downcast_ref()
     }
 
-    /// The member's group has another name. The text gives both.
+    /// Whether the member's group has another name. The text gives both names.
     #[must_use]
     pub fn is_other_group(&self) -> bool {
         self.0.starts_with(OTHER_GROUP)
     }
 
-    /// The member runs a release that does not have the call.
+    /// Whether the member runs a release that does not have the call.
     #[must_use]
     pub fn is_other_protocol(&self) -> bool {
         self.0.starts_with(OTHER_PROTOCOL)
@@ -68,24 +68,25 @@ pub(crate) struct Hello {
     /// The oldest protocol that understands what will be sent. The other fields may differ between protocols.
     protocol: u16,
     group: String,
-    /// 0 for an admin client.
+    /// The sender's ID, or 0 for an admin client.
     pub(super) from: MemberId,
-    /// From protocol 6 on, an admin client may give 0 for any member.
+    /// The receiver's ID. From protocol 6 on, an admin client may give 0 for any member.
     to: MemberId,
     /// Where peers reach the sender.
     pub(super) address: String,
     /// Whether calls follow, instead of Raft messages.
     pub(super) is_rpc: bool,
-    /// Whom the caller expects, if it knows. Protocol 7 appends it to the frame, where earlier ones ignore it.
+    /// The store that the caller expects, if it knows one. Protocol 7 appends it to the frame, where earlier ones
+    /// ignore it.
     #[serde(skip)]
     pub(super) callee: Option<Callee>,
 }
 
-/// What a member's store has drawn. Names and member IDs may be equal in two groups, but these are not.
+/// The random numbers that identify a member's store. Two groups may share a name and member IDs, but not these.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct Callee {
     pub(super) store: u32,
-    /// Its last start, which tells it from a copy. `None` accepts any.
+    /// The number of the store's last start, which distinguishes it from a copy. `None` accepts any start.
     pub(super) start: Option<u32>,
 }
 
@@ -189,8 +190,9 @@ pub(crate) struct Endpoint {
 }
 
 impl Endpoint {
-    /// Repeats a handshake that ends without a reply: until its first byte arrives, a peer that is flooded cannot tell
-    /// it from the silent connections that it evicts. No call has been sent yet, so this is safe.
+    /// Connects, and retries a handshake that ends without a reply: until the first byte arrives, a flooded peer cannot
+    /// distinguish the connection from the silent connections that it evicts. No call has been sent yet, so this is
+    /// safe.
     pub(crate) async fn connect(&self, address: &str, hello: &Hello) -> io::Result<Connection> {
         for delay in RETRY_DELAYS_MS.map(Duration::from_millis) {
             match self.connect_once(address, hello).await {
@@ -252,7 +254,7 @@ impl Endpoint {
         on_refusal: impl Fn(String),
     ) -> io::Result<(Connection, Hello)> {
         let handshake = async {
-            // Later reads bypass so small a buffer.
+            // The buffer holds only the first byte; later reads bypass it.
             let mut stream = BufReader::with_capacity(1, stream);
             if stream.fill_buf().await?.is_empty() {
                 return Err(io::ErrorKind::UnexpectedEof.into());

@@ -51,7 +51,7 @@ pub trait Transport: Send + 'static {
         let _ = member;
     }
 
-    /// Takes what a member's store has drawn at its creation and at its last start. Not a stable API.
+    /// Notes the random numbers that a member's store drew at its creation and at its last start. Not a stable API.
     #[doc(hidden)]
     fn set_store(&mut self, member: MemberId, store: u32, start: u32) {
         let _ = (member, store, start);
@@ -64,7 +64,7 @@ pub trait Transport: Send + 'static {
         false
     }
 
-    /// Takes a member to which messages were lost, so that the leader probes before it sends more entries.
+    /// Returns a member to which messages were lost, so that the leader probes before it sends more entries.
     fn poll_unreachable(&mut self) -> Option<MemberId> {
         None
     }
@@ -74,7 +74,7 @@ pub trait Transport: Send + 'static {
         None
     }
 
-    /// Takes the replicated address of a peer: at the start, and whenever it changes.
+    /// Notes the replicated address of a peer: at the start, and whenever it changes.
     fn set_address(&mut self, member: MemberId, address: String) {
         let _ = (member, address);
     }

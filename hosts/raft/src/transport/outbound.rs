@@ -16,7 +16,7 @@ use super::platform::Task;
 use crate::knobs;
 
 const RECONNECT_DELAY: Duration = Duration::from_millis(100);
-/// A keepalive is overdue by half of its interval.
+/// A lane redials after this long without a keepalive, which is then overdue by half of its interval.
 const STALL_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 pub(super) struct Lane {

@@ -20,7 +20,7 @@ const LIFETIME: Duration = Duration::from_secs(3);
 pub(super) struct Outsiders(BTreeMap<String, (mpsc::Sender<Vec<u8>>, Task)>);
 
 impl Outsiders {
-    /// The message may be lost. Gossip repeats it for as long as the process is there.
+    /// Sends a message, which may be lost. Gossip repeats it for as long as the process is there.
     pub(super) fn send(
         &mut self,
         dialer: &Arc<Dialer>,

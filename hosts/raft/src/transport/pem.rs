@@ -32,22 +32,22 @@ pub struct PemFile {
 const KEY_TYPES: &str = "RSA with 2048 to 4096 bits, ECDSA on P-256 or P-384, or Ed25519";
 
 impl PemFile {
-    /// This blocks.
+    /// Reads a file. This blocks.
     pub fn read(path: &Path) -> Result<Self, TlsError> {
         let file = Self { path: path.to_owned(), bytes: Vec::new() };
         let bytes =
             fs::read(path).map_err(|error| file.error(format!("cannot be read: {error}")))?;
-        // Editors on Windows write one.
+        // Editors on Windows write a byte order mark.
         let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes).to_vec();
         Ok(Self { bytes, ..file })
     }
 
-    /// The file's current content.
+    /// Reads the file again.
     pub fn reread(&self) -> Result<Self, TlsError> {
         Self::read(&self.path)
     }
 
-    /// Its certificates, as trusted authorities.
+    /// Returns the file's certificates as trusted authorities.
     pub fn authorities(&self) -> Result<Arc<RootCertStore>, TlsError> {
         let mut roots = RootCertStore::empty();
         for authority in self.certificates()? {
@@ -56,7 +56,7 @@ impl PemFile {
         Ok(roots.into())
     }
 
-    /// Its certificate chain, with the matching key of another file.
+    /// Returns the file's certificate chain, with the matching private key from `key`.
     pub fn identity(&self, key: &Self) -> Result<Arc<SingleCertAndKey>, TlsError> {
         let chain = self.certificates()?;
         ParsedCertificate::try_from(&chain[0]).map_err(|error| self.error(explain(&error)))?;
@@ -70,7 +70,7 @@ impl PemFile {
         Ok(Arc::new(identity.into()))
     }
 
-    /// Fails if its first certificate has expired, or is not valid yet.
+    /// Fails if the file's first certificate has expired, or is not valid yet.
     pub fn check_validity(&self) -> Result<(), TlsError> {
         let chain = self.certificates()?;
         let roots = RootCertStore::empty();
@@ -97,7 +97,7 @@ impl PemFile {
         }
     }
 
-    /// Fails if `verifier` would refuse its chain.
+    /// Fails if `verifier` would refuse the file's certificate chain.
     pub(super) fn check_with(&self, verifier: &dyn ClientCertVerifier) -> Result<(), TlsError> {
         let chain = self.certificates()?;
         let verified = verifier.verify_client_cert(&chain[0], &chain[1..], UnixTime::now());
@@ -109,7 +109,7 @@ impl PemFile {
         TlsError { path: self.path.clone(), reason: reason.to_string() }
     }
 
-    /// Its certificates, of which there is at least one.
+    /// Returns the file's certificates, of which there is at least one.
     pub fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, TlsError> {
         match CertificateDer::pem_slice_iter(&self.bytes).collect::<Result<Vec<_>, _>>() {
             Ok(none) if none.is_empty() => Err(self.unreadable(&pem::Error::NoItemsFound)),

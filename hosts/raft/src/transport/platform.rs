@@ -29,20 +29,20 @@ pub trait Platform: Debug + Send + Sync {
     fn spawn_detached(&self, task: BoxFuture<'static, ()>);
     /// Runs work that blocks.
     fn run_blocking(&self, work: Callback) -> BoxFuture<'static, ()>;
-    /// Its file system.
+    /// Returns the file system.
     fn files(&self) -> Arc<dyn FileSystem>;
-    /// Gives settings the random keys that they lack.
+    /// Fills in the random keys that `config` lacks.
     fn draw_keys(&self, config: lessor::Config) -> lessor::Config;
     /// The wall clock, in microseconds since 1970.
     fn unix_micros(&self) -> u64;
 
-    /// What the executors of its handles use in place of tokio.
+    /// Returns the platform that the executors of handles use in place of tokio, if any.
     fn executor(&self) -> Option<Arc<dyn ExecutorPlatform>> {
         None
     }
 
-    /// Notes a request that a client sends, or that a member has received from another. At a member the callback runs
-    /// when it has a response, and is dropped if it is cancelled.
+    /// Notes a request that a client sends, or that a member has received from another. At a member, the callback runs
+    /// when the request has a response, and is dropped if the request is cancelled.
     fn observe_request(&self, _request: &Request) -> Option<Callback> {
         None
     }
@@ -91,7 +91,7 @@ impl Drop for Task {
     }
 }
 
-/// Sets a timer only if the work has to wait.
+/// Awaits `work` with a timeout. The timer is set only if the work has to wait.
 pub(crate) async fn timeout<T>(
     platform: &dyn Platform,
     duration: Duration,
@@ -148,7 +148,7 @@ impl Runtime for PlatformRuntime {
 pub struct TokioPlatform(tokio::runtime::Handle);
 
 impl TokioPlatform {
-    /// With the tasks of the current runtime.
+    /// Returns a platform that spawns its tasks on the current tokio runtime.
     #[must_use]
     pub fn current() -> Self {
         Self(tokio::runtime::Handle::current())

@@ -53,7 +53,7 @@ impl Tcp {
     ///
     /// # Errors
     ///
-    /// Why it cannot listen there.
+    /// The address `listen` cannot be bound.
     pub async fn bind(
         security: Security,
         group: &str,
@@ -119,8 +119,8 @@ impl Tcp {
         self.open_lanes(peer);
     }
 
-    /// A joiner sends nothing until it is dialled, so its handshake must do, also after this member has restarted and
-    /// forgotten its address. Any other address counts only once a message from there is accepted.
+    /// A joiner sends nothing until it is dialled, so the address in its handshake is trusted, also after this member
+    /// has restarted and forgotten its address. Any other address counts only once a message from there is accepted.
     fn handle_handshake(&mut self, from: MemberId, address: String) {
         if !self.dialer.knows_store(from) || self.dialer.addresses(from).is_empty() {
             self.learn(from, Source::Announced, address);
@@ -176,7 +176,7 @@ impl Transport for Tcp {
     }
 
     fn reply_to_last_sender(&mut self, to: MemberId, message: Vec<u8>) {
-        // This host may reach it only at a configured address.
+        // This host may be able to reach the sender only at a configured address.
         self.send(to, message.clone());
         self.outsiders.send(&self.dialer, to, &self.last_sender, message);
     }
@@ -218,7 +218,7 @@ impl Transport for Tcp {
     }
 
     fn disconnect(&mut self, member: MemberId) {
-        // If it returns, its handshake reopens the lanes.
+        // If the member returns, its handshake reopens the lanes.
         self.peers.retain(|peer, lanes| *peer != member || !lanes.control.is_failing());
     }
 }

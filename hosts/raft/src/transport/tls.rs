@@ -16,8 +16,8 @@ use crate::lock;
 
 /// The certificate of a member, for TLS 1.3 between the members of a group.
 ///
-/// Both sides of each connection show a certificate, and it must be signed by an authority of the group. That of a
-/// member must name its address as the others have it: the host name, or the IP address.
+/// Both sides of each connection show a certificate, and it must be signed by an authority of the group. A member's
+/// certificate must name the address at which the others dial it: the host name, or the IP address.
 ///
 /// Set [`Config::security`](crate::Config::security) to `Security::Tls(Tls::load(…)?)`, and keep a clone to
 /// [`reload`](Self::reload) it.
@@ -42,11 +42,11 @@ impl Tls {
     /// Reads three PEM files: the certificates of all authorities that the group trusts, the certificate of this
     /// member with the chain to its authority, and its private key.
     ///
-    /// Let an authority sign for this group alone. Whoever has a certificate of it can act as a member.
+    /// Use an authority that signs only for this group: any holder of one of its certificates can act as a member.
     ///
     /// # Errors
     ///
-    /// Which file cannot be used, and why.
+    /// A file cannot be used. The error names the file and the reason.
     pub fn load(
         authorities: impl AsRef<Path>,
         certificate: impl AsRef<Path>,
@@ -85,8 +85,8 @@ impl Tls {
         Ok(true)
     }
 
-    /// Adds a check of the other side's certificate, in both directions. Returns why its own would fail it. Only for
-    /// `lessor-server`; not a stable API.
+    /// Adds a check of the other side's certificate, in both directions. Returns an error if this side's own
+    /// certificate would fail the check. Only for `lessor-server`; not a stable API.
     #[doc(hidden)]
     pub fn restrict(&self, restriction: Restriction) -> Option<TlsError> {
         let mut loaded = lock(&self.0);
@@ -120,7 +120,7 @@ impl Tls {
         Ok(Box::new(stream))
     }
 
-    /// Takes a connection of a member.
+    /// Accepts a connection from a member.
     pub(crate) async fn accept(&self, stream: Stream) -> io::Result<Stream> {
         let acceptor = TlsAcceptor::from(lock(&self.0).server.clone());
         let stream = acceptor.accept(stream).await.map_err(explain_handshake)?;

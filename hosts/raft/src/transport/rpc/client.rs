@@ -12,7 +12,7 @@ use crate::transport::frame::Connection;
 use crate::transport::platform::{Platform, Task};
 use crate::{Refusal, knobs, lock};
 
-/// Dropping it closes the connection, and fails the calls in flight.
+/// An RPC client. Dropping it closes the connection, and fails the calls in flight.
 pub(crate) struct Client {
     queue: mpsc::Sender<Outgoing>,
     next_id: AtomicU64,

@@ -21,7 +21,7 @@ pub(crate) struct Route {
 #[derive(Default)]
 struct Connections {
     leader: Option<MemberId>,
-    /// Apart, so that they do not wait behind large requests or responses.
+    /// Renews have their own connection, so that they do not wait behind large requests or responses.
     renews: Option<Client>,
     others: Option<Client>,
 }
@@ -31,7 +31,8 @@ impl Route {
         Self { dialer, current: Mutex::default() }
     }
 
-    /// Releases the calls that wait for an earlier leader. Their outcome is unknown, so only their callers may retry.
+    /// Sets the leader, and fails the calls that wait for an earlier leader. Their outcome is unknown, so only their
+    /// callers may retry.
     pub(crate) fn set_leader(&self, leader: Option<MemberId>) {
         let mut current = lock(&self.current);
         if current.leader != leader {
@@ -66,7 +67,7 @@ impl Route {
 
 #[derive(Clone)]
 pub(crate) struct Forwarder {
-    /// Weak, so that a handle keeps no connection open after its member has ended.
+    /// The reference is weak, so that a handle keeps no connection open after its member has ended.
     pub(crate) route: Weak<Route>,
     pub(crate) request_timeout: Duration,
 }

@@ -20,7 +20,7 @@ pub(crate) enum Call {
     // Protocol 5.
     Add(MemberId),
     Remove(MemberId),
-    /// The first one on a connection takes the backup. An empty chunk ends it.
+    /// Requests a chunk of a backup. The first such call on a connection takes the backup, and an empty chunk ends it.
     Backup {
         offset: u64,
     },
@@ -47,10 +47,10 @@ pub(crate) struct RosterRecord {
     member: MemberId,
     leader: Option<MemberId>,
     committed: LogIndex,
-    /// ID, whether it votes, its address, and whether its store is known.
+    /// Each member's ID, whether it votes, its address, and whether its store is known.
     members: Vec<(MemberId, bool, Option<String>, bool)>,
     retired: Vec<MemberId>,
-    /// Protocol 7 appends them to the frame.
+    /// The IDs of the group's stores, which protocol 7 appends to the frame.
     #[serde(skip)]
     stores: Vec<u32>,
 }
@@ -62,9 +62,9 @@ pub(crate) struct StatusRecord {
     term: Term,
     committed: LogIndex,
     applied: LogIndex,
-    /// ID, whether it votes, whether it responds, and its lag.
+    /// Each member's ID, whether it votes, whether it responds, and its lag.
     members: Vec<(MemberId, bool, bool, u64)>,
-    /// Protocol 5 appends it to the frame, where protocol 4 ignores it.
+    /// The member's state, which protocol 5 appends to the frame, where protocol 4 ignores it.
     #[serde(skip)]
     state: Option<MemberState>,
     /// The end of the log, which protocol 7 appends after the state.

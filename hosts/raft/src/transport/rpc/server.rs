@@ -24,7 +24,7 @@ use crate::transport::platform::{Platform, run_blocking};
 
 const NO_LEADER: RequestError = RequestError::NotPrimary { leader: None };
 
-/// The member behind the calls.
+/// The member that serves the RPCs.
 pub(crate) struct Service {
     pub(crate) handle: WeakHandle,
     pub(crate) group: Group,
@@ -59,7 +59,7 @@ pub(in crate::transport) async fn serve(
                     Some((id, call)) => {
                         let (work, cancel) = abortable(async move { (id, dispatch(service.get(), call, backup).await) });
                         cancels.insert(id, cancel);
-                        // They share one task, whose budget would make every ready one yield in turn.
+                        // The calls share one task, whose tokio budget would make every ready call yield in turn.
                         running.push(unconstrained(work));
                     }
                 },
@@ -115,7 +115,7 @@ impl Service {
             callback();
         }
         match response.map_err(RequestError::from) {
-            // A caller of protocol 4 would take this for the end of its own member.
+            // A caller of protocol 4 would conclude from `Stopped` that its own member has stopped.
             Err(RequestError::Stopped) => Err(NO_LEADER),
             response => response,
         }

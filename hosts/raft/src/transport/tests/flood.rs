@@ -109,7 +109,7 @@ async fn a_flood_evicts_no_established_connection_of_another_class() {
     for opening in [silent, partial, admin] {
         floods.push(flood(&network, &opening).await);
     }
-    // Long enough to redial.
+    // This is long enough for an evicted connection to be redialled.
     sleep(Duration::from_millis(500)).await;
     assert!(forwards(&mut follower).await);
     assert_eq!(network.connections_to("a"), 3, "two lanes, and one for forwarding");

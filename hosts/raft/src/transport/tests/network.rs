@@ -19,7 +19,7 @@ use crate::transport::platform::{Callback, Listener, Platform, Stream, TokioPlat
 use crate::{Security, Tcp, Transport as _, lock};
 
 pub(super) const GROUP: &str = "leases";
-/// Of bytes, in each direction. Connecting takes no time.
+/// The latency of bytes in each direction. Connecting takes no time.
 pub(super) const LATENCY: Duration = Duration::from_millis(2);
 
 #[derive(Clone, Default, Debug)]
@@ -161,7 +161,7 @@ pub(super) async fn reaches(from: &mut Tcp, (id, to): (u64, &mut Tcp), within_ms
     let heartbeats = async {
         loop {
             from.send(MemberId(id), b"heartbeat".to_vec());
-            // Receiving is what makes it learn announced addresses.
+            // The transport learns announced addresses only while it receives.
             let _ = timeout(Duration::from_millis(10), from.recv()).await;
         }
     };
