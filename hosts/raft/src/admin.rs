@@ -18,15 +18,15 @@ use crate::{GroupError, Roster, Security, Status};
 
 /// A client of one member. It authenticates as a peer does: with `Security::Tls` it needs a certificate of the group.
 ///
-/// Each call opens a connection on the current tokio runtime, and fails after 3 s without a sign of the member. A call
-/// that the member works on has no timeout.
+/// Each call opens a connection on the current tokio runtime, and fails if the member is silent for 3 s. A call that
+/// the member is still working on has no timeout.
 #[derive(Clone, Debug)]
 pub struct Admin {
     security: Security,
     group: String,
     member: MemberId,
     address: String,
-    /// By default the current tokio runtime.
+    /// The platform that runs the calls; `None` means the current tokio runtime.
     platform: Option<Arc<dyn Platform>>,
 }
 
@@ -52,7 +52,7 @@ pub enum AdminError {
 ///
 /// # Errors
 ///
-/// Why it does not respond.
+/// The member does not respond.
 pub async fn status(
     security: &Security,
     group: &str,
@@ -79,12 +79,13 @@ impl Admin {
     ///
     /// # Errors
     ///
-    /// Why it does not respond. Release 0.1.1 and earlier ones [refuse](crate::Refusal::is_other_protocol) the call.
+    /// The member does not respond. Release 0.1.1 and earlier ones [refuse](crate::Refusal::is_other_protocol) the
+    /// call.
     pub async fn roster_at(security: &Security, group: &str, address: &str) -> io::Result<Roster> {
         Self::new(security, group, MemberId(0), address).roster().await
     }
 
-    /// For the simulator, which needs [`with_platform`](Self::with_platform).
+    /// Returns the member's roster. It is public for the simulator, which needs [`with_platform`](Self::with_platform).
     #[doc(hidden)]
     pub async fn roster(&self) -> io::Result<Roster> {
         let Reply::Roster(roster) = call(&self.connect(ROSTER_PROTOCOL), Call::Roster).await?
@@ -98,7 +99,7 @@ impl Admin {
     ///
     /// # Errors
     ///
-    /// Why it does not respond.
+    /// The member does not respond.
     pub async fn status(&self) -> io::Result<Status> {
         let Reply::Status(status) = call(&self.connect(OLDEST_PROTOCOL), Call::Status).await?
         else {

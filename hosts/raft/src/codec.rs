@@ -35,7 +35,8 @@ pub(crate) struct Envelope {
     pub(crate) message: Option<Message>,
 }
 
-/// What a receiver that refuses the sender needs in order to decide which of the two goes on. Gossip has one.
+/// The sender's standing and lineage, from which a receiver that refuses it decides which of the two keeps running.
+/// Every gossip message carries a card.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Card {
     pub(crate) standing: Standing,
@@ -71,11 +72,11 @@ pub(crate) struct SnapshotHeader {
     pub(crate) leases_len: u64,
 }
 
-/// Part of a snapshot. Without data it asks whether all before `offset` has arrived.
+/// Part of a snapshot. An empty chunk asks whether everything before `offset` has arrived.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Chunk {
     pub(crate) header: SnapshotHeader,
-    /// How often the sender has gone back, so that it does so once per loss.
+    /// The number of times that the sender has rewound the transfer. It ensures one rewind per loss.
     pub(crate) attempt: u64,
     pub(crate) offset: u64,
     pub(crate) data: Checksummed,
@@ -84,7 +85,7 @@ pub(crate) struct Chunk {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct ChunkAck {
     pub(crate) id: (u64, u64),
-    /// The receiver has everything before this.
+    /// The receiver has all bytes before this offset.
     pub(crate) offset: u64,
     /// In this attempt, the data at `offset` was lost or corrupt.
     pub(crate) gap_in: Option<u64>,
@@ -184,7 +185,7 @@ pub(crate) fn encode_parts(stores: &Stores, header: &[u8], message: Option<&Mess
     bytes
 }
 
-/// `None` if the bytes are malformed.
+/// Decodes a message. Returns `None` if the bytes are malformed.
 pub(crate) fn decode(bytes: &[u8]) -> Option<Envelope> {
     let (stores, mut rest) = postcard::take_from_bytes(bytes).ok()?;
     let mut protocol = OLDEST_PROTOCOL;
@@ -200,7 +201,7 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<Envelope> {
     Some(Envelope { stores, protocol, control, card, message })
 }
 
-/// What a member of protocol 4 sends or reads in place of this message.
+/// Converts a message to the form that a member of protocol 4 sends or reads.
 #[must_use]
 pub fn to_oldest_protocol(bytes: &[u8]) -> Option<Vec<u8>> {
     let Envelope { stores, message, .. } = decode(bytes)?;
@@ -231,8 +232,9 @@ const FLAT: Schema = Schema(&[]);
 /// `entries`, and `snapshot.metadata.conf_state`.
 const MESSAGE: Schema = Schema(&[(7, FLAT), (9, Schema(&[(2, Schema(&[(1, FLAT)]))]))]);
 
-/// Accepts only varint and length-delimited fields, which are all that Raft uses. So no group reaches protobuf 2,
-/// whose skipping of groups is the subject of RUSTSEC-2024-0437. Postcard and protobuf have the same varints.
+/// Accepts only varint and length-delimited fields, which are all that Raft uses. So no protobuf group reaches the
+/// `protobuf` 2 crate, whose skipping of groups is the subject of RUSTSEC-2024-0437. Postcard and protobuf have the
+/// same varints.
 fn check_protobuf(mut bytes: &[u8], schema: &Schema) -> Option<()> {
     while !bytes.is_empty() {
         let (tag, rest) = postcard::take_from_bytes::<u16>(bytes).ok()?;

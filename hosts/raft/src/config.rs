@@ -20,33 +20,36 @@ pub(crate) const DEFAULT_CACHE_BYTES: usize = 32 << 20;
 pub struct Config {
     /// Which member of the group this is.
     pub member: MemberId,
-    /// The file with its leases and its log. While it runs, and after a crash, its last entries are in `<path>.journal`.
+    /// The file with the member's leases and log. While the member runs, and after a crash, the newest entries are in
+    /// `<path>.journal`.
     pub path: PathBuf,
-    /// The address of each member, this one included, such as `10.0.0.7:7400`. All members must have the same numbers in
-    /// it when they bootstrap the group. Its own address is replicated, so a member that moves changes only its own list.
+    /// The address of each member, this one included, such as `10.0.0.7:7400`. All members must list the same IDs when
+    /// they bootstrap the group. Each member's own address is replicated, so a member that moves changes only its own
+    /// list.
     pub members: BTreeMap<MemberId, String>,
-    /// Where it listens. Default: the address that the others use.
+    /// The address on which the member listens. Default: the address that the others use.
     pub listen: Option<String>,
     /// The name of the group, which keeps the members of two groups apart. Default `leases`.
     pub group: String,
     /// The unit of time of the group: a leader sends a heartbeat with each tick. Default 100 ms. Make it longer than a
     /// round trip.
     pub tick: Duration,
-    /// After so many ticks without a heartbeat, and at most twice as many, another member takes over. Default 10.
+    /// The election timeout: after this many ticks without a heartbeat, and at most twice as many, another member
+    /// starts an election. Default 10.
     pub election_ticks: u32,
-    /// Whether it joins a group that exists, with an empty store. It waits for [`add`](crate::Group::add). Default:
-    /// it founds the group with the others of the list. Once it has a store, this has no effect.
+    /// Whether the member joins an existing group with an empty store, and waits for [`add`](crate::Group::add). By
+    /// default it bootstraps the group with the other listed members. This has no effect once the member has a store.
     pub joins: bool,
     /// Whether the group's first election waits for every founder; set it at all of them. Otherwise a founder that has
     /// never run and one that has lost its store can be a majority, and serve an empty group. Default: a majority will do.
     pub requires_all_founders: bool,
     /// The settings of the lease engine.
     pub leases: lessor::Config,
-    /// Whether a member that does not lead takes requests to the one that does. If not, it refuses them and names that
-    /// one ([`RequestError::NotPrimary`](lessor::RequestError::NotPrimary)). Default: it takes them.
+    /// Whether a follower forwards requests to the leader. If not, it refuses them and names the leader
+    /// ([`RequestError::NotPrimary`](lessor::RequestError::NotPrimary)). Default true.
     pub forwards: bool,
-    /// What is set on the store when it is open, such as the [tables](RedbBackend::host_tables) that carry out your own
-    /// commands. It must be the same at all members. Default: nothing.
+    /// Configures the store once it is open, for example with the [tables](RedbBackend::host_tables) that execute your
+    /// own commands. It must be the same at all members. Default: no change.
     pub store: fn(RedbBackend) -> RedbBackend,
     /// Who may act as a member, the same for all of them. Default: any host that reaches the port.
     pub security: Security,
@@ -59,15 +62,16 @@ pub struct Config {
     pub max_log_bytes: u64,
     /// The size of redb's page cache, in bytes. Default 32 MiB.
     pub cache_bytes: usize,
-    /// Where it serves the processes that [`connect`](crate::connect) to it. Default: nowhere.
+    /// The listener for the clients that [`connect`](crate::connect) to this member. Default: none.
     pub clients: Option<ClientListener>,
-    /// For tests of slow disks.
+    /// Wraps the journal's storage, so that tests can inject a slow disk.
     #[doc(hidden)]
     pub wrap_journal: Option<WrapJournal>,
-    /// Stands for what the host changes in a restored store. Founders with different tags refuse each other. Not a stable API.
+    /// Identifies the changes that the host makes in a restored store. Founders with different tags refuse each other.
+    /// Not a stable API.
     #[doc(hidden)]
     pub recovery_tag: u64,
-    /// A number that was in the list twice.
+    /// A member ID that was in the list twice.
     twice: Option<MemberId>,
 }
 
@@ -108,7 +112,7 @@ impl Config {
         }
     }
 
-    /// Whether the list of members makes sense. Returns the address of this one.
+    /// Validates the list of members, and returns this member's address.
     pub(crate) fn check(&self) -> Result<String, OpenError> {
         if let Some(member) = self.twice {
             return Err(OpenError::Twice(member));
@@ -124,12 +128,12 @@ impl Config {
         self.members.get(&self.member).cloned().ok_or(OpenError::NotAMember(self.member))
     }
 
-    /// The program may change its working directory later.
+    /// Returns the store's absolute path, because the program may change its working directory later.
     pub(crate) fn absolute_path(&self) -> PathBuf {
         std::path::absolute(&self.path).unwrap_or_else(|_| self.path.clone())
     }
 
-    /// A number that only members have whose group was founded with the same name and the same list.
+    /// Returns the group's ID: a nonzero hash of its name and its founders' IDs.
     pub(crate) fn group_id(&self) -> u64 {
         let founders: Vec<MemberId> = self.members.keys().copied().collect();
         hash(&(&self.group, founders)).max(1)
@@ -141,7 +145,7 @@ impl Config {
 pub struct Settings {
     /// This member.
     pub member: MemberId,
-    /// The members that bootstrap the group, including this one; empty if it joins. Ignored once it has a log.
+    /// The members that bootstrap the group, including this one; empty if it joins. Ignored once the member has a log.
     pub founders: Vec<MemberId>,
     /// The ID of the group, such as a hash of its initial members. Ignored by a member that joins or has a log.
     pub group: u64,

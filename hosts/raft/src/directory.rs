@@ -1,13 +1,13 @@
 //! What the log has committed about each member besides its vote: its address, or its removal.
 //!
-//! Members also gossip the directory, and the record with the higher log index wins. That reaches those whom the log
-//! does not: a removed member, one that got a snapshot, and one that applied the entry under protocol 4.
+//! Members also gossip the directory, and the record with the higher log index wins. Gossip reaches the members that
+//! the log does not: a removed member, one that got a snapshot, and one that applied the entry under protocol 4.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// Stored and sent in this layout.
+/// Each member's latest record, with its log index. It is stored and sent in this layout.
 #[derive(Clone, Default, Debug, Serialize, Deserialize)]
 pub(crate) struct Directory(BTreeMap<u64, (u64, Record)>);
 
@@ -19,7 +19,8 @@ pub(crate) enum Record {
 }
 
 impl Directory {
-    /// Takes what was committed at this index. Returns whether it is news.
+    /// Stores a record that was committed at `index`, unless one at least as new is known. Returns whether it was
+    /// stored.
     pub(crate) fn update(&mut self, member: u64, index: u64, record: &Record) -> bool {
         let is_newer = self.0.get(&member).is_none_or(|(known, _)| *known < index);
         if is_newer {

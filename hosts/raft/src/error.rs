@@ -20,7 +20,7 @@ pub enum OpenError {
     /// Two members have the same address.
     #[error("members {} and {} have the same address {address}; give each its own", members.0, members.1)]
     SameAddress {
-        /// Their numbers.
+        /// The IDs of the two members.
         members: (MemberId, MemberId),
         /// The address.
         address: String,
@@ -41,7 +41,7 @@ pub enum OpenError {
     Listen {
         /// The address.
         address: String,
-        /// The error of the system.
+        /// The operating system's error.
         #[source]
         error: io::Error,
     },
@@ -50,7 +50,7 @@ pub enum OpenError {
         "any host that reaches {0} could revoke every lease; give the listener for clients TLS, or set `allow_insecure`"
     )]
     InsecureListener(String),
-    /// An authority for clients is also one of the group.
+    /// A certificate authority for clients is also an authority of the group.
     #[error(
         "clients and members have the same authority, so a client could act as a member; give the clients their own"
     )]
@@ -67,7 +67,7 @@ pub enum RaftError {
     /// The log could not be read or written.
     #[error("cannot access the Raft log: {0}; check the disk and restart this member")]
     Storage(#[source] redb::Error),
-    /// The log is not what was written.
+    /// The log is corrupt.
     #[error("corrupt Raft log ({0}); {REPLACE}")]
     Corrupt(String),
     /// The member did not stop cleanly, and the journal with its last entries is missing, corrupt or not its own.
@@ -77,7 +77,7 @@ pub enum RaftError {
     Journal {
         /// The journal's path.
         file: String,
-        /// What is wrong with it.
+        /// What is wrong with the journal.
         why: String,
     },
     /// [`RaftLog::open`](crate::RaftLog::open) got the store of a member of [`open`](crate::open) that did not stop cleanly.
@@ -92,7 +92,7 @@ pub enum RaftError {
     Truncated {
         /// An index that the log must have.
         expected: LogIndex,
-        /// Its last index.
+        /// The log's last index.
         last: LogIndex,
     },
     /// The group knows this member with a different store.
@@ -127,12 +127,12 @@ pub enum RaftError {
     /// [`Settings::election_ticks`](crate::Settings::election_ticks) is too low.
     #[error("election_ticks is {0}; set it to at least 2")]
     ElectionTicks(u32),
-    /// A store with leases was to join a group, or to bootstrap one with other members.
+    /// A store with leases was asked to join a group, or to bootstrap one with other members.
     #[error(
         "this store has leases that the other members lack; keep it, and bootstrap the group with this member alone, or restore one backup at every member"
     )]
     NotEmpty,
-    /// A newer release wrote this.
+    /// The store or a log entry was written by a newer release.
     #[error("this version cannot read {0}; use a newer lessor-raft")]
     Unsupported(String),
     /// The store of a crashed member is gone, but its journal is there.
@@ -148,7 +148,8 @@ pub enum RaftError {
         "member {0} has replaced this member's group by a recovered one; keep its files. Once `lessor-raft status` shows a leader there and you have checked the data, add this member to that group with an empty store. If the recovery was a mistake, stop the recovered group and {RESUME}"
     )]
     Superseded(MemberId),
-    /// A store was to leave its group without the tables that apply so many commands at the end of its log.
+    /// A store was asked to leave its group without the host tables that must apply this many commands at the end of
+    /// its log.
     #[error(
         "its log ends with {0} commands that only its own program can apply. For a lessor-server, start it alone with --force-new-cluster, on this directory or a copy, and with --salvage if the journal is damaged; any other program must call this operation with its host tables"
     )]
@@ -170,11 +171,11 @@ pub(crate) const HALF_LEFT: &str = "the store has half left its group; repeat th
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Remedy {
-    /// Open it again, once the disk or the port is available.
+    /// Open the member again, once the disk or the port is available.
     Restart,
-    /// Its store must not return. Add a member with a new ID and remove this one.
+    /// The member's store must not rejoin the group. Add a member with a new ID and remove this one.
     Replace,
-    /// Correct its settings.
+    /// Correct the member's settings.
     Reconfigure,
     /// Run a newer release.
     Upgrade,
@@ -233,8 +234,8 @@ impl RaftError {
         }
     }
 
-    /// The error for a store that has this text as its bar. The advice of earlier releases is replaced, because it may be
-    /// to discard the only full copy.
+    /// Returns the error for a store that is barred with this text. Advice that an earlier release stored is replaced,
+    /// because it may say to discard the only full copy.
     pub(crate) fn barred(why: String) -> Self {
         if why == HALF_LEFT || why.contains(RESUME) {
             return Self::Barred(why);
@@ -256,7 +257,7 @@ impl RaftError {
 }
 
 impl OpenError {
-    /// What lets the member start.
+    /// Returns the remedy that lets the member start.
     #[must_use]
     pub fn remedy(&self) -> Remedy {
         match self {

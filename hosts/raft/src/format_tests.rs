@@ -188,7 +188,7 @@ fn transcode_hello(bytes: &[u8]) -> Option<(Vec<u8>, String)> {
         .map(|hello| (hello.encode(), format!("{hello:?}").replace(", callee: None", "")))
 }
 
-/// Decodes a frame. Returns it encoded again, and its meaning.
+/// Decodes a frame, and returns its re-encoded bytes and its meaning.
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "the fixture of protocol 4 has its own words for some"

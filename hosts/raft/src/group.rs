@@ -1,4 +1,4 @@
-//! Who belongs to a group, and how that changes while it runs.
+//! The membership of a group, and how it changes while the group runs.
 
 use std::sync::Arc;
 
@@ -11,14 +11,14 @@ use crate::peer::Stats;
 
 /// The membership of a running group, seen from one of its members. Only the leader can change it.
 ///
-/// Each call can be repeated: what is done already is done.
+/// Every call is idempotent.
 #[derive(Clone, Debug)]
 pub struct Group {
     pub(crate) asks: mpsc::UnboundedSender<Ask>,
     pub(crate) role_changed: Arc<Notify>,
 }
 
-/// What a [`Group`] wants from the log of its member.
+/// A request from a [`Group`] to its member's log.
 #[derive(Debug)]
 pub(crate) enum Ask {
     Change(Change),
@@ -29,11 +29,11 @@ pub(crate) enum Ask {
     Status(oneshot::Sender<Result<Status, GroupError>>),
 }
 
-/// Whether the store can stand for its member.
+/// The result of a flush: whether the lease store has every entry that may have been acknowledged.
 #[derive(Debug)]
 pub(crate) enum Flush {
     Done,
-    /// So many entries of the log are not applied, and there is no leader to say which of them were acknowledged.
+    /// This many entries are not known to be committed, and there is no leader to say which of them were acknowledged.
     UndecidedTail(u64),
 }
 
@@ -48,47 +48,48 @@ pub(crate) struct Change {
 #[derive(Debug)]
 pub(crate) enum Goal {
     Votes,
-    /// It is at least a learner, with this address.
+    /// The member is at least a learner, with this address.
     Registered(String),
     Removed,
 }
 
-/// How a member stands.
+/// The Raft status of a member.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Status {
-    /// Its number.
+    /// The member's ID.
     pub member: MemberId,
-    /// Who leads, as far as it knows.
+    /// The leader, as far as the member knows.
     pub leader: Option<MemberId>,
-    /// The latest term that it has seen.
+    /// The latest term that the member has seen.
     pub term: Term,
-    /// The last entry of the log that it knows to be committed.
+    /// The last log entry that the member knows to be committed.
     pub committed: LogIndex,
-    /// The last entry that it has applied.
+    /// The last entry that the member has applied.
     pub applied: LogIndex,
-    /// All members, if it leads; else empty.
+    /// All members if this member leads, and otherwise empty.
     pub members: Vec<GroupMember>,
-    /// Its own membership, as far as it knows. `None` from a member of protocol 4.
+    /// The member's own state, as far as it knows. `None` from a member of protocol 4.
     pub state: Option<MemberState>,
-    /// The term of the last entry in its log, committed or not. `None` from a member of release 0.1.3 or earlier.
+    /// The term of the last entry in the member's log, committed or not. `None` from a member of release 0.1.3 or
+    /// earlier.
     pub last_term: Option<Term>,
     /// The index of that entry. The log with the highest term, and then index, is the most complete.
     pub last_index: Option<LogIndex>,
 }
 
-/// The stages in the life of a member, in order. Those that bootstrap a group start as voters.
+/// The stages in the life of a member, in order. Members that bootstrap a group start as voters.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
 pub enum MemberState {
-    /// It waits for [`Group::add`] and its first snapshot.
+    /// The member waits for [`Group::add`] and its first snapshot.
     Joining,
-    /// It receives the log, and does not count for a quorum.
+    /// The member receives the log, and does not count for a quorum.
     Learner,
-    /// It counts for a quorum, and can lead.
+    /// The member counts for a quorum, and can lead.
     Voter,
-    /// It was removed, and its ID cannot be added again. It refuses requests; stop it and delete its store.
+    /// The member was removed, and its ID cannot be added again. It refuses requests; stop it and delete its store.
     Removed,
 }
 
@@ -96,13 +97,13 @@ pub enum MemberState {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct GroupMember {
-    /// Its number.
+    /// The member's ID.
     pub member: MemberId,
-    /// Whether it counts for a majority. One that joins does so when it has caught up.
+    /// Whether the member counts for a quorum. A joining member does once it has caught up.
     pub votes: bool,
-    /// Whether it has responded to the leader within the shortest election timeout.
+    /// Whether the member has responded to the leader within the shortest election timeout.
     pub is_heard: bool,
-    /// How many entries of the log it does not have, as far as the leader knows.
+    /// The number of log entries that the member lacks, as far as the leader knows.
     pub behind: u64,
 }
 
@@ -113,18 +114,18 @@ pub enum GroupError {
     /// This member does not lead. A change that has begun may still be made.
     #[error("this member does not lead the group; ask {}", name(.leader))]
     NotLeader {
-        /// Who does, if this member knows.
+        /// The leader, if this member knows it.
         leader: Option<MemberId>,
     },
     /// The leader cannot remove itself.
     #[error("the leader cannot be removed; let another member lead first, with `Handle::demote`")]
     Leads,
-    /// A majority of those that would remain does not answer, so that the group would stand still.
+    /// Too few of the remaining voters respond to form a quorum, so the removal would stall the group.
     #[error(
         "without member {0} the group would have no majority that answers; add or start others first"
     )]
     NoMajority(MemberId),
-    /// No member can have this number.
+    /// No member can have the ID 0.
     #[error("no member can have the number 0; count from 1")]
     Zero,
     /// The member has stopped.
@@ -143,7 +144,7 @@ fn name(leader: &Option<MemberId>) -> String {
 
 impl Group {
     /// Adds a member, and returns when it has caught up and votes. Start it first, with
-    /// [`Config::joins`](crate::Config::joins), and with a number that no member of this group ever had.
+    /// [`Config::joins`](crate::Config::joins), and with an ID that no member of this group ever had.
     ///
     /// This waits for as long as the member cannot be reached. If the call is dropped, the member may remain a
     /// learner, which is promoted when it catches up; [`remove`](Self::remove) it to undo that.
@@ -175,7 +176,7 @@ impl Group {
         self.change(member, Goal::Removed).await
     }
 
-    /// All members, in the order of their numbers.
+    /// Returns all members, in the order of their IDs.
     ///
     /// # Errors
     ///
@@ -193,7 +194,7 @@ impl Group {
         self.ask(Ask::Roster).await
     }
 
-    /// How this member stands, whether it leads or not. [`status`](crate::status()) asks another one.
+    /// Returns this member's status, whether it leads or not. [`status`](crate::status()) asks another member.
     ///
     /// # Errors
     ///
@@ -202,7 +203,8 @@ impl Group {
         self.ask(Ask::Status).await
     }
 
-    /// For the simulator. The member panics if one of its invariants is broken.
+    /// Returns the member's counters and status, for the simulator. The member panics if one of its invariants is
+    /// broken.
     #[doc(hidden)]
     pub async fn inspect(&self) -> Result<(Stats, Status), GroupError> {
         self.ask(Ask::Inspect).await

@@ -1,5 +1,6 @@
 //! Which stores belong to a group. A member that comes back with another store has forgotten its votes and what it has
-//! acknowledged, so the others must not listen to it. The IDs that its stores have drawn also tell a group from any other.
+//! acknowledged, so the others must not listen to it. The random IDs of a group's stores also distinguish it from any
+//! other group.
 
 use std::collections::BTreeMap;
 
@@ -8,50 +9,51 @@ use serde::{Deserialize, Serialize};
 /// What a member knows of the stores of its group. Stored, and sent with each message, in this layout.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub(crate) struct Stores {
-    /// That of the list with which the group was founded; 0 if this member joins it and has heard from nobody yet.
+    /// The group's ID, derived from its founders; 0 if this member is joining and has not heard from a peer yet.
     pub(crate) group: u64,
-    /// Whether its log has entries. If not, it has nothing to lose, and may have been told wrong.
+    /// Whether this member's log has entries. If not, the member has nothing to lose, and what it was told of other
+    /// stores may be wrong.
     pub(crate) has_entries: bool,
     /// The store of each member.
     pub(crate) by_member: BTreeMap<u64, Store>,
 }
 
-/// A store, as it was opened last. One that is put back from a copy is opened once more as well, and draws another
-/// number.
+/// The identity of a store at its last start. A store that is restored from a copy also counts one more start, but
+/// draws a different `number`.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub(crate) struct Store {
-    /// What it has drawn when it was created.
+    /// The random ID that was drawn when the store was created.
     pub(crate) id: u32,
-    /// How many times it was opened.
+    /// How many times the store was opened.
     opened: u32,
-    /// What it has drawn the last time.
+    /// The random number that was drawn at the last start.
     pub(crate) number: u32,
 }
 
 /// How strong a member's claim to serve is, from the weakest to the strongest. Sent in this layout.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub(crate) enum Standing {
-    /// Its log has no entries.
+    /// The member's log has no entries.
     Empty,
-    /// It was restored, and waits for the other founders.
+    /// The member waits for the other founders, as after a restore.
     Founding,
-    /// It has known no leader since its start.
+    /// The member has known no leader since its start.
     Starting,
-    /// It has lost its leader longer ago than elections take.
+    /// The member has been without a leader for longer than elections take.
     Leaderless,
-    /// It has just lost its leader.
+    /// The member has just lost its leader.
     Electing,
-    /// It leads, or knows a leader.
+    /// The member leads, or knows a leader.
     Serving,
 }
 
 impl Store {
-    /// Whether both describe one process.
+    /// Whether both records describe the same start of the same store.
     pub(crate) fn is_same_start(&self, other: &Self) -> bool {
         self.id == other.id && self.number == other.number
     }
 
-    /// This start with a count above that of `rival`, if that claims to be a later start of this store.
+    /// If `rival` claims to be a later start of this store, returns this start with a higher count than the rival's.
     pub(crate) fn overtaking(&self, rival: &Self) -> Option<Self> {
         rival.is_later_start(self).then(|| Self { opened: rival.opened.saturating_add(1), ..*self })
     }
@@ -60,27 +62,27 @@ impl Store {
         self.id == known.id && self.number != known.number && self.opened > known.opened
     }
 
-    /// Whether these cannot be the same one, earlier and later.
+    /// Whether the two records cannot be an earlier and a later start of the same store.
     fn is_another(&self, known: &Self) -> bool {
         self.id != known.id || self.opened == known.opened && self.number != known.number
     }
 }
 
-/// Why a member is not listened to.
+/// Why a peer's message is refused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Mismatch {
-    /// Its group was founded with other members.
+    /// The peer's group was bootstrapped with other members.
     OtherGroup,
-    /// It knows another store of this member.
+    /// The peer knows a different store for this member.
     DeniesThisStore,
-    /// It has another store than it had, or knows another store of a third member.
+    /// The peer has a different store than before, or knows a different store for a third member.
     OtherStore,
-    /// It has sent this before it was opened again.
+    /// The peer sent the message before its latest start.
     Earlier,
 }
 
 impl Stores {
-    /// The store of this member is opened once more.
+    /// Records a new start of this member's store.
     pub(crate) fn open(&mut self, own: u64, number: u32) {
         let store = self.by_member.entry(own).or_insert(Store { id: number, ..Store::default() });
         store.opened = store.opened.saturating_add(1);
@@ -92,7 +94,7 @@ impl Stores {
         self.by_member.get(&member).map_or(0, |store| store.opened)
     }
 
-    /// Counts more starts of this member's store than any copy of it has had.
+    /// Raises the start count of this member's store above that of any copy.
     pub(crate) fn outdate_copies(&mut self, own: u64) {
         self.by_member
             .entry(own)
@@ -113,7 +115,7 @@ impl Stores {
         other.by_member.get(&member).copied().filter(|store| store.is_later_start(known))
     }
 
-    /// Compares this with what the member `from` knows.
+    /// Compares these stores with the ones that the member `from` knows.
     pub(crate) fn compare(&self, own: u64, from: u64, other: &Self) -> Result<(), Mismatch> {
         if self.group != other.group && self.group != 0 && other.group != 0 {
             return Err(Mismatch::OtherGroup);
@@ -125,7 +127,7 @@ impl Stores {
         }
         for (member, store) in &other.by_member {
             let Some(known) = self.by_member.get(member) else { continue };
-            // A sender that has fallen for a copy of a third member is still of this group.
+            // A sender that has accepted a copy of a third member's store is still in this group.
             let is_another =
                 if *member == from { store.is_another(known) } else { store.id != known.id };
             if is_another && !self.defers_to(other) {
@@ -141,7 +143,8 @@ impl Stores {
         Ok(())
     }
 
-    /// This, with the news of an accepted member; `None` if it has none. A process that still runs is not displaced.
+    /// Returns these stores merged with those of an accepted peer, or `None` if nothing is new. A process that still
+    /// runs is not displaced.
     pub(crate) fn merged(&self, other: &Self, is_running: impl Fn(u64) -> bool) -> Option<Self> {
         let is_news = |(member, store): &(&u64, &Store)| match self.by_member.get(member) {
             None => true,
@@ -182,7 +185,7 @@ mod tests {
         assert_eq!(first.merged(&hearsay, |_| false).unwrap().starts_of(2), 2);
     }
 
-    /// By member: the id of its store, how often it was opened, and what it has drawn then.
+    /// `by_member` gives each member's store ID, start count and last start number.
     fn stores(group: u64, has_entries: bool, by_member: &[(u64, [u32; 3])]) -> Stores {
         let store = |&(member, [id, opened, number]): &(u64, [u32; 3])| {
             (member, Store { id, opened, number })
@@ -198,7 +201,7 @@ mod tests {
         let before = first.clone();
         let mut refuses = |of| first.learn(1, 2, &of).unwrap_err();
         assert_eq!(refuses(stores(7, false, &[(2, [21, 1, 21])])), Mismatch::OtherStore);
-        // However often it is opened.
+        // The other store is refused however often it is opened.
         assert_eq!(refuses(stores(7, false, &[(2, [21, 9, 29])])), Mismatch::OtherStore);
         assert_eq!(refuses(stores(7, true, &[(1, [11, 1, 11])])), Mismatch::DeniesThisStore);
         assert_eq!(refuses(stores(8, true, &[(4, [40, 1, 40])])), Mismatch::OtherGroup);

@@ -37,18 +37,18 @@ pub struct RaftLog<R, T> {
     tick: Duration,
     next_tick: Instant,
     handover_timeout: Duration,
-    /// Until it starts.
+    /// The log as it was read from disk, until `start` hands it to the peer.
     saved: Option<Saved>,
     pub(crate) founding: Founding,
-    /// From its start until it fails.
+    /// The Raft state machine, from `start` until the log fails.
     peer: Option<Peer>,
     saving: Option<Saving>,
-    /// Why this member must not go on, while that is written to its store.
+    /// The write in flight that bars the store, and the error with which the member then stops.
     barring: Option<(Saving, RaftError)>,
     jobs: VecDeque<Job>,
     job: Option<BoxFuture<'static, JobResult>>,
     asks: mpsc::UnboundedReceiver<Ask>,
-    /// Membership changes in progress, with their arrival.
+    /// Membership changes in progress, each with the tick at which it arrived.
     changes: Vec<(Tick, Change)>,
     /// Callers that wait until the store has the log up to an index.
     flushes: Vec<(u64, oneshot::Sender<Result<Flush, GroupError>>)>,
@@ -160,7 +160,7 @@ impl<R: Runtime, T: Transport> RaftLog<R, T> {
         loop {
             for _ in 0..knobs::INPUTS_PER_TURN.get() {
                 if let Some((writing, _)) = &mut self.barring {
-                    // Even if that fails, the reason matters more.
+                    // Even if the write fails, the reason for the bar is the more useful error.
                     let _ = writing.await;
                     return Err(self.barring.take().expect("checked above").1.into());
                 }
@@ -223,7 +223,7 @@ impl<R: Runtime, T: Transport> RaftLog<R, T> {
             let spools = self.spools.clone();
             self.job = Some(Box::pin(self.runtime.run_blocking(move || spools.run(job))));
         }
-        // By the clock: a busy task never gets to wait for its timer.
+        // Ticks are checked against the clock, because a busy task never gets to wait for its timer.
         if self.runtime.now() >= self.next_tick {
             self.handle_tick();
             return Ok(());
@@ -297,8 +297,8 @@ impl<R: Runtime, T: Transport> RaftLog<R, T> {
         }
     }
 
-    /// Hands the leadership over, within an election timeout. It saves nothing, since the store may have failed. So it
-    /// casts no vote, which a group that survives this member does not need.
+    /// Hands the leadership over, within an election timeout. Nothing is saved, since the store may have failed. So
+    /// this member casts no vote, but a group that can survive without it does not need that vote.
     async fn hand_over(&mut self) -> Result<(), RaftError> {
         self.resign();
         while let Some(peer) =
@@ -361,11 +361,11 @@ impl<R: Runtime, T: Transport> Log for RaftLog<R, T> {
     }
 
     async fn close(&mut self) {
-        // If it fails, the others hold an election.
+        // If the handover fails, the other members hold an election.
         let _ = self.hand_over().await;
         let barring = self.barring.take().map(|(writing, _)| writing);
         for writing in self.saving.take().into_iter().chain(barring) {
-            // No peer was told that it is saved.
+            // A failure is harmless: the write was not acknowledged to any peer.
             let _ = writing.await;
         }
         if let Some(job) = self.job.take() {
@@ -378,7 +378,7 @@ impl<R: Runtime, T: Transport> Log for RaftLog<R, T> {
     }
 }
 
-/// The result of the work in a slot, which is then empty. Pending while there is none.
+/// Awaits the future in `slot`, and then empties the slot. Stays pending while the slot is empty.
 async fn completion<T>(slot: &mut Option<BoxFuture<'static, T>>) -> T {
     let Some(work) = slot else { return pending().await };
     let result = work.await;

@@ -1,5 +1,4 @@
-//! What an operator sees of a member's place in its group, through the facade `metrics`. docs/operate/cluster.md has the
-//! table.
+//! The Raft metrics of a member, reported through the `metrics` facade. docs/operate/cluster.md has the table.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +19,7 @@ pub(crate) struct Metrics {
     term: Gauge,
     committed: Gauge,
     applied: Gauge,
-    /// What the counters below have been told.
+    /// The stats at the last update, from which the counters below get their increments.
     shown: Stats,
     disk_stalls: Counter,
     snapshots_sent: Counter,
@@ -37,7 +36,7 @@ pub(crate) struct Traffic {
 }
 
 impl Metrics {
-    /// On the recorder that is installed now.
+    /// Registers the metrics with the recorder that is currently installed.
     pub(crate) fn new() -> Self {
         describe_counter!(
             CHANGES,

@@ -1,4 +1,4 @@
-//! A member of a group in one call.
+//! Opens a member of a group in one call.
 
 use std::sync::Arc;
 
@@ -19,11 +19,11 @@ use crate::{Config, Group, OpenError};
 /// Opens a member of a group, and runs it on the current tokio runtime until it is [stopped](Handle::stop) or its last
 /// handle is dropped.
 ///
-/// The handle is that of `lessor::open`. The member that leads serves all requests, also those that the others
-/// [take](Config::forwards) to it. While nobody leads, they are refused
-/// ([`RequestError::NotPrimary`](lessor::RequestError::NotPrimary)). The first time, each member founds the group
-/// with all others of the list; start them all with the same one. It goes on without those that cannot be reached, as
-/// long as a majority can.
+/// The handle is the same type that `lessor::open` returns. The leader serves all requests, including those that
+/// followers [forward](Config::forwards) to it. While there is no leader, requests are refused
+/// ([`RequestError::NotPrimary`](lessor::RequestError::NotPrimary)). At its first start, each member bootstraps the
+/// group with the other listed members, so start them all with the same list. The group serves as long as a quorum is
+/// reachable.
 ///
 /// # Errors
 ///
@@ -49,8 +49,8 @@ pub async fn open_with_group(config: Config) -> Result<(Handle, Group), OpenErro
     open_with_backend(config, |store| store).await
 }
 
-/// Does the same as [`open_with_group`], on the backend that `wrap` puts around the member's store. It sees every
-/// transaction in log order, lease changes included, and can act before and after its commit.
+/// Does the same as [`open_with_group`], on the backend that `wrap` puts around the member's store. That backend sees
+/// every transaction in log order, lease changes included, and can act before and after its commit.
 ///
 /// The wrapper must pass each call on, in particular [`Backend::whole_state`]. The host's part of a snapshot bypasses
 /// it: after a commit that [resets](lessor::Transaction::reset) the store, read it with [`Backend::host_state`].
@@ -101,7 +101,7 @@ pub async fn open_on<B: Backend>(
     config: Config,
     wrap: impl FnOnce(Box<dyn Backend>, StoreInfo) -> B,
 ) -> Result<(Handle, Group, BackupSource), OpenError> {
-    // Not the salt of the leases, which a program may have fixed.
+    // The seed is drawn afresh, because the program may have fixed the ID salt in its lease settings.
     let seed = platform.draw_keys(lessor::Config::default()).id_salt.unwrap_or(config.member.0);
     let startup = Startup::new(config.clone(), platform.clone(), seed)?;
     let span = info_span!("member", group = config.group, member = config.member.0);
@@ -149,7 +149,7 @@ pub async fn open_on<B: Backend>(
     let backend = wrap(Box::new(backend), StoreInfo { has_log: log.was_saved() });
 
     let (handle, driver) = Driver::open(&leases, runtime, backend, log).await?;
-    // The handles report how it ends.
+    // The driver's result is dropped, because the handles report it.
     let running = driver.run().instrument(span.clone());
     platform.spawn_detached(Box::pin(async move { drop(running.await) }));
     let handle = server.serve(handle);

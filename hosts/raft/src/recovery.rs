@@ -20,14 +20,14 @@ use crate::storage::journal_file::{BesideStore, JournalFile};
 use crate::storage::origin::{Origin, hash};
 use crate::{OpenError, RaftError, Settings, peer};
 
-/// Leaves the indexes and terms of a restored group space to grow.
+/// The highest `min_index`. It leaves the indexes and terms of a restored group room to grow.
 const MAX_MIN_INDEX: u64 = 1 << 62;
 
-/// Takes a store out of its group, so that it is that of a single engine again, with all its leases. It can then
+/// Takes a store out of its group, so that it is a standalone engine's store again, with all its leases. It can then
 /// bootstrap a new group alone, which others join. `prepare` sets what [`Config::store`](crate::Config::store) does.
 ///
-/// Entries that the leases lack are applied first, even uncommitted ones. If the old group got further than this store,
-/// fencing tokens repeat; [`restore`] avoids that.
+/// Entries that the lease store lacks are applied first, even uncommitted ones. If the old group got further than this
+/// store, fencing tokens repeat; [`restore`] avoids that.
 ///
 /// # Errors
 ///
@@ -94,13 +94,14 @@ impl fmt::Display for Salvaged {
 }
 
 /// Creates `store` from a [backup](crate::Admin::backup), or from the store of a stopped member, which is not changed.
-/// If that member crashed, its journal must be beside it. The result is as after [`leave_group`], with its index advanced to at least `min_index`. Returns that index.
+/// If that member crashed, its journal must be beside it. The result is as after [`leave_group`], with its index
+/// advanced to at least `min_index`. Returns that index.
 ///
 /// The store can bootstrap a group alone, or with others that were restored from the same backup. Their first election
 /// then waits for all of them.
 ///
-/// Log indexes are fencing tokens, so choose one that the lost group never reached. Microseconds since 1970 do, even if
-/// the same backup is restored twice, while the group makes under a million changes a second.
+/// Log indexes are fencing tokens, so choose one that the lost group never reached. The time in microseconds since 1970
+/// is safe, even if the same backup is restored twice, as long as the group makes under a million changes a second.
 ///
 /// # Errors
 ///
@@ -118,7 +119,7 @@ pub fn restore(
 /// Returns whether it was barred. Its leases and its log stay as they are.
 ///
 /// First stop the copy or the recovered group that it has met. **The store must be the member's newest**: its peers
-/// will take it for that, and an older copy has forgotten votes and entries.
+/// will treat it as the newest, and an older copy has forgotten votes and entries.
 ///
 /// # Errors
 ///
@@ -138,7 +139,7 @@ pub fn compact(path: impl AsRef<Path>) -> Result<(), OpenError> {
 
 /// The operations of this module, on any file system.
 pub struct Recovery {
-    /// Where the stores are.
+    /// The file system that holds the stores.
     pub files: Arc<dyn FileSystem>,
     /// See [`restore`].
     pub min_index: LogIndex,
@@ -165,7 +166,7 @@ impl<'a> Leaving<'a> {
 }
 
 impl Recovery {
-    /// On the machine's files.
+    /// Creates a `Recovery` on the real file system.
     #[must_use]
     pub fn new(min_index: LogIndex) -> Self {
         Self { files: Arc::new(SystemFiles), min_index, salvages: false }
@@ -243,7 +244,7 @@ impl Recovery {
         // No member may start and write a new journal before the old one is gone.
         let _lock = leaving.database.clone();
         let left = self.detach(leaving).map_err(failed(path))?;
-        // It exists only after a crash, and means nothing to the store now.
+        // The journal exists only after a crash, and the store no longer needs it.
         let _ = if left.damage.is_some() { journal.set_aside() } else { journal.remove() };
         Ok(left)
     }
@@ -272,7 +273,8 @@ impl Recovery {
         {
             let state = StateAt::from(store.leases.load()?);
             let events = peer::unapplied(saved, state.applied)?;
-            // Before the first commit: a store that stays in its group must not have applied uncommitted entries.
+            // This check precedes the first commit, because a store that stays in its group must not have applied
+            // uncommitted entries.
             if let (commands @ 1.., false) = (host_commands(&events), store.applies_host_commands) {
                 return Err(RaftError::HostCommands(commands).into());
             }
@@ -308,8 +310,8 @@ pub fn detach(
     Ok(Recovery::new(min_index).detach(Leaving::new(leases, journal))?.index)
 }
 
-/// Advances a restored store that has other founders to an index that none of those has. Otherwise Raft would take two
-/// stores for equal, although a host may have changed each since the restore. Returns whether it is such a store.
+/// Advances a restored store to an index that no other founder has. Otherwise Raft would treat two stores as equal,
+/// although a host may have changed each since the restore. Returns whether the store was advanced.
 pub(crate) fn claim_unique_index(
     store: &mut RedbBackend,
     settings: &Settings,
@@ -322,7 +324,7 @@ pub(crate) fn claim_unique_index(
         return Ok(false);
     };
     let stored = store.load()?;
-    // A single engine may have run on it since.
+    // A standalone engine may have run on the store since the restore.
     if stored.applied.0 != origin.index {
         return Ok(false);
     }
@@ -339,7 +341,7 @@ fn advance(leases: &mut dyn Backend, stored: &Stored, applied: LogIndex) -> Resu
 }
 
 fn open_existing(files: &dyn FileSystem, path: &Path) -> Result<RedbBackend, OpenError> {
-    // Opening would create it.
+    // Opening would create a missing store.
     if !files.exists(path).map_err(failed(path))? {
         let missing = io::Error::new(io::ErrorKind::NotFound, "no such file; check the path");
         return Err(failed(path)(missing));
@@ -357,7 +359,7 @@ fn host_commands(events: &[LogEvent]) -> usize {
     proposals.filter(|proposal| matches!(proposal.command, Command::Host(_))).count()
 }
 
-/// Brings leases to the end of their log.
+/// Applies the rest of the log to the lease store.
 fn apply(
     leases: &mut dyn Backend,
     state: &StateAt,

@@ -1,4 +1,4 @@
-//! Who is in a group, as any member knows it, and how members with names get their IDs.
+//! The membership of a group as any member knows it, and how named members get their IDs.
 
 use std::hash::Hasher as _;
 
@@ -14,15 +14,15 @@ const REPLACEMENT: u64 = 1 << 62;
 pub struct Roster {
     /// The member that was asked.
     pub member: MemberId,
-    /// The leader, if it knows one.
+    /// The leader, if that member knows one.
     pub leader: Option<MemberId>,
-    /// Its commit index. Of two rosters, the one with the higher index is newer.
+    /// That member's commit index. Of two rosters, the one with the higher index is newer.
     pub committed: LogIndex,
-    /// Voters and learners, in the order of their IDs. Empty while it waits to join.
+    /// Voters and learners, in the order of their IDs. Empty while that member waits to join.
     pub members: Vec<RosterEntry>,
     /// IDs that a new store cannot take: they were removed, or another store has used them without joining.
     pub retired: Vec<MemberId>,
-    /// The IDs that the group's stores have drawn. Empty before protocol 7.
+    /// The random IDs of the group's stores. Empty before protocol 7.
     pub(crate) stores: Vec<u32>,
 }
 
@@ -30,18 +30,18 @@ pub struct Roster {
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct RosterEntry {
-    /// Its ID.
+    /// The member's ID.
     pub member: MemberId,
-    /// Whether it counts for a quorum.
+    /// Whether the member counts for a quorum.
     pub votes: bool,
-    /// Its peer address, once that is committed.
+    /// The member's peer address, once that is committed.
     pub address: Option<String>,
-    /// Whether the group has seen its store. If so, it refuses any other under this ID.
+    /// Whether the group has seen the member's store. If so, the group refuses any other store under this ID.
     pub has_store: bool,
 }
 
 impl Roster {
-    /// The newest roster of the group to which most of these belong. Not a stable API.
+    /// The newest roster of the group to which most of `rosters` belong. Not a stable API.
     #[doc(hidden)]
     pub fn prevailing<'a>(rosters: impl IntoIterator<Item = &'a Self>) -> Option<&'a Self> {
         let rosters = Vec::from_iter(rosters.into_iter().filter(|it| !it.members.is_empty()));
@@ -50,7 +50,7 @@ impl Roster {
         rosters.iter().copied().max_by_key(|roster| (support(roster), roster.committed))
     }
 
-    /// Whether the two are certainly of different groups. Not a stable API.
+    /// Whether the two rosters certainly belong to different groups. Not a stable API.
     #[doc(hidden)]
     #[must_use]
     pub fn is_other_group(&self, other: &Self) -> bool {
@@ -86,8 +86,8 @@ impl Roster {
     }
 }
 
-/// The first ID of a member with this name: a positive decimal number itself, and otherwise a hash. The result never
-/// changes between releases.
+/// Returns the initial ID of a member with this name: the name's value if it is a positive decimal number, and
+/// otherwise a hash of it. The result never changes between releases.
 #[must_use]
 pub fn member_id(name: &str) -> MemberId {
     let number = name.parse().ok().filter(|number| *number > 0);

@@ -107,7 +107,7 @@ pub struct Server {
 }
 
 impl Server {
-    /// What forwards this member's requests.
+    /// Returns the forwarder that sends this member's requests to the leader.
     pub fn forwarder(&self) -> Arc<dyn Forward> {
         Arc::new(self.forwarder.clone())
     }
