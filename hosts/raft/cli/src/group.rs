@@ -14,7 +14,7 @@ use crate::names::Names;
 use crate::report::{self, Found};
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
-/// It outlasts the time for which a leader counts a stopped member as responsive.
+/// How long `takes_part` waits. This outlasts the time for which a leader counts a stopped member as responsive.
 const CONTACT_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
@@ -127,7 +127,8 @@ impl Group {
         }
     }
 
-    /// The leader is told its address, since the new member may know the others only by retired IDs.
+    /// Adds a member. The leader is told the new member's address, since that member may know the others only by
+    /// retired IDs.
     pub(crate) async fn add(&self, id: MemberId) -> Result<(), Failure> {
         let listed = self.members.iter().find(|(member, ..)| *member == id);
         let was_voter = OnceCell::new();
@@ -175,7 +176,7 @@ impl Group {
         statuses.flat_map(|status| status.members).any(|of| of.member == id && of.is_heard)
     }
 
-    /// Returns whether it was a member.
+    /// Removes a member, and returns whether it was in the group.
     pub(crate) async fn remove(&self, id: MemberId) -> Result<bool, Failure> {
         let was_member = Cell::new(false);
         let remove = async |admin: &Admin| {
@@ -208,7 +209,7 @@ impl Group {
         Ok(leader)
     }
 
-    /// Without a successor, stepping down would only cause an outage.
+    /// Demotes the leader. Fails if there is no successor, because stepping down would only cause an outage.
     async fn hand_over(&self, leader: MemberId) -> Result<(), Failure> {
         if self.successors(leader).await?.is_empty() {
             return Err(Failure::group(format!(

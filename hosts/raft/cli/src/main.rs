@@ -128,7 +128,7 @@ async fn run(command: Command) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// With this empty file beside its store, lessor-server tells a service manager not to start it.
+/// Deletes the empty file `removed` beside the store, with which lessor-server tells a service manager not to start it.
 fn remove_server_marker(store: &Path) -> Result<(), Failure> {
     let marker = store.with_file_name("removed");
     let remove = || {

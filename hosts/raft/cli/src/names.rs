@@ -23,12 +23,12 @@ impl Names {
         Self { listed: members.iter().zip(rosters).map(resolve).collect(), newest: newest.cloned() }
     }
 
-    /// In the order of the command line.
+    /// Returns the listed members' IDs, in the order of the command line.
     pub(crate) fn listed(&self) -> impl Iterator<Item = MemberId> {
         self.listed.iter().map(|(_, id)| *id)
     }
 
-    /// Takes a name, a decimal ID, or the ID of a current or removed member in hexadecimal, as `etcdctl` shows it.
+    /// Resolves a name, a decimal ID, or the ID of a current or removed member in hexadecimal, as `etcdctl` shows it.
     pub(crate) fn id(&self, member: &str) -> MemberId {
         if let Some((_, id)) = self.listed.iter().find(|(name, _)| name == member) {
             return *id;
@@ -43,7 +43,8 @@ impl Names {
         hexadecimal.ok().filter(|it| !is_decimal && !is_known(&id) && is_known(it)).unwrap_or(id)
     }
 
-    /// For a member whose ID is not in the group: fails unless it was there once, and no replacement may have its name.
+    /// Checks a member whose ID is not in the group. Fails if it never was in the group, or if a replacement may now
+    /// have its name.
     pub(crate) fn check_removed(&self, member: &str) -> Result<(), String> {
         let id = self.id(member);
         let is_listed = self.listed.iter().any(|(name, _)| name == member);

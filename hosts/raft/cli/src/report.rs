@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 /// A member, its address, and its status or why there is none.
 pub(crate) type Found = (MemberId, String, Result<Status, String>);
 
-/// Who leads, by the member that has seen the latest term.
+/// Returns the leader according to the member that has seen the latest term.
 pub(crate) fn leader(found: &[Found]) -> Option<MemberId> {
     let answers = found.iter().filter_map(|(_, _, answer)| answer.as_ref().ok());
     answers.max_by_key(|status| (status.term, status.leader.is_some()))?.leader

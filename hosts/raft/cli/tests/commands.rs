@@ -21,7 +21,7 @@ struct Site {
 }
 
 impl Site {
-    /// Free addresses for the members.
+    /// Creates a site with a free address for each member.
     fn new(members: usize) -> Self {
         let addresses = std::iter::repeat_with(free_address).take(members);
         Self {
@@ -195,7 +195,7 @@ async fn fencing_tokens_increase_across_restores() {
     let mut leases = site.open(1, 1).await;
     let lease = grant(&leases).await;
     leases.claim(lease, ["lock"]).await.unwrap();
-    // Under load.
+    // The backup is taken under load.
     let load = async {
         loop {
             grant(&leases).await;
