@@ -39,7 +39,7 @@ async fn measure(members: &[Handle], waiters: usize) -> Result<(), Box<dyn Error
         let session = Session::new(member, TTL).await?;
         let mutex = Mutex::new(&session, name)?;
         let waiter = tokio::spawn(async move { (mutex.lock().await, Instant::now()) });
-        // Until only its ticket is left.
+        // Wait until the session holds only its ticket.
         let is_ticket = |item: &lessor::Item| item.to_string().contains("/ticket/");
         while !member.items(session.lease(), None, 1).await?.iter().flatten().any(is_ticket) {
             sleep(Duration::from_millis(1)).await;

@@ -4,8 +4,9 @@
 //! cargo run --package lessor-raft --example three_members
 //! ```
 //!
-//! Each member is a process of its own, started by this one as `three_members MEMBER FOLDER ADDRESS ADDRESS ADDRESS`. It
-//! reads requests from its standard input, a line each: `grant SECONDS`, `renew LEASE`.
+//! Each member is a process of its own, started by this one as
+//! `three_members MEMBER DIRECTORY ADDRESS ADDRESS ADDRESS`. It reads requests from its standard input, a line each:
+//! `grant SECONDS`, `renew LEASE`.
 
 #![expect(clippy::disallowed_methods, reason = "says how long it takes in real time")]
 
@@ -68,10 +69,10 @@ async fn answer(leases: &Handle, request: &str) -> Result<String, CallError> {
     }
 }
 
-/// Grants a lease, kills the member that leads, and finds the lease at another one.
+/// Grants a lease, kills the leader, and finds the lease at another member.
 async fn story() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    // Held together, so that each port is another one; free when this ends.
+    // The listeners are held at the same time, so that their ports differ. The loop frees them.
     let ports = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0"));
     let mut addresses = Vec::new();
     for port in ports {
@@ -114,7 +115,7 @@ async fn ask(members: &mut [Member], request: &str) -> Result<(u64, String)> {
     Err("nobody serves".into())
 }
 
-/// A member in a process of its own, which dies with this.
+/// A member in a child process, which is killed when this value is dropped.
 struct Member {
     number: u64,
     process: Child,

@@ -103,7 +103,7 @@ async fn foreign_store_rejected() {
     group.submit(Request::Renew { id: lease(1) }).await;
 }
 
-/// Entries that only it and the leader had would be lost with the leader.
+/// If the wiped member counted for a quorum, entries that only it and the leader had would be lost with the leader.
 #[tokio::test(flavor = "multi_thread")]
 async fn wiped_and_lagging_members_lack_quorum() {
     let mut group = Group::bootstrap(3).await;

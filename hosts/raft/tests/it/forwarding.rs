@@ -54,7 +54,7 @@ async fn followers_forward_all_requests() {
         let refused = served(|| handle.claim(lease(9), ["k7"])).await.unwrap_err();
         assert_eq!(refused.refusal(), Some(Error::ItemHeld(lease(7))), "a refusal comes back");
     }
-    // Many at once, over one connection.
+    // Many renews are in flight at once, over one connection.
     let renews = (0..500).map(|number| {
         let handle = handles[number % 3].clone();
         tokio::spawn(async move { served(|| handle.renew(lease(7))).await })
@@ -160,7 +160,7 @@ async fn blocked_renews_delay_no_others() {
     let group = bootstrap_with(leases.with_request_timeout(DAY.as_duration())).await;
     let other = group.handles[(leader(&group).await + 1) % 3].clone().unwrap();
     grant(&other, lease(7), DAY).await;
-    // One of them is revoked each second, so the last one outlasts the test.
+    // One of these leases is revoked each second, so the last one outlasts the test.
     let last = lease(2_000);
     let ttl = Ttl::from_secs(1);
     stream::iter(1_000..2_000).for_each_concurrent(None, |id| grant(&other, lease(id), ttl)).await;
@@ -172,7 +172,7 @@ async fn blocked_renews_delay_no_others() {
         tokio::spawn(async move { other.renew(last).await })
     });
     let late: Vec<_> = late.collect();
-    // Lets them reach the leader. If some have not, the test is only weaker.
+    // The sleep lets the renews reach the leader. If some have not, the test is only weaker.
     sleep(Duration::from_secs(1)).await;
     assert_eq!(served(|| other.renew(lease(7))).await, Ok(DAY));
     let all_wait = late.iter().all(|late| !late.is_finished());

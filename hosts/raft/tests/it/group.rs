@@ -12,7 +12,7 @@ use test_support::ports::free_address;
 use test_support::timing::{eventually, within};
 use tokio::time::sleep;
 
-/// Outlasts every test.
+/// A TTL that outlasts every test.
 pub(crate) const DAY: Ttl = Ttl::from_secs(86_400);
 
 pub(crate) struct Group {
@@ -20,7 +20,7 @@ pub(crate) struct Group {
     pub(crate) addresses: Vec<(MemberId, String)>,
     /// The handles of the running members, by position.
     pub(crate) handles: Vec<Option<Handle>>,
-    /// The same, for membership changes.
+    /// The members' `Group` handles, by position, for membership changes.
     pub(crate) memberships: Vec<Option<lessor_raft::Group>>,
 }
 

@@ -54,11 +54,11 @@ async fn lagging_member_gets_snapshot() {
     let (leader, _) = group.submit(grant(1)).await;
     let away = leader % 3 + 1;
     group.kill(away).await;
-    // More than the log keeps.
+    // These are more entries than the log keeps.
     let grant_one = async |id| drop(group.submit(grant(id)).await);
     stream::iter(2..14_000).for_each_concurrent(1_000, grant_one).await;
     group.open(away).await.unwrap();
-    // With another member down it is part of the quorum, so it must have caught up.
+    // With another member down, the lagging one is part of the quorum, so it must have caught up.
     let other = 6 - leader - away;
     group.kill(other).await;
     group.submit(grant(20_000)).await;
@@ -147,7 +147,7 @@ async fn replace_member_after_disk_loss() {
     group.kill(lost).await;
     std::fs::remove_file(group.store(lost)).unwrap();
 
-    // The others learn its address when it connects.
+    // The others learn the new member's address when it connects.
     group.addresses = addresses;
     let mut config = group.config(4);
     config.joins = true;
@@ -162,7 +162,7 @@ async fn replace_member_after_disk_loss() {
     assert!(members.iter().all(|member| member.votes && member.member.0 != lost), "{members:?}");
     assert_eq!(members.len(), 3);
 
-    // Now it is needed for a majority, also after a restart.
+    // Now the new member is needed for a quorum, also after a restart.
     group.kill(leader).await;
     group.submit(Request::Renew { id: lease(1) }).await;
     group.kill(4).await;

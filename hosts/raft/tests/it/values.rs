@@ -9,7 +9,7 @@ use redb::{ReadTransaction, ReadableTable, TableDefinition, WriteTransaction};
 
 const VALUES: TableDefinition<&[u8], &[u8]> = TableDefinition::new("values");
 
-/// Its snapshots fail until a command has created the table.
+/// Host tables whose snapshots fail until a command has created the table.
 pub(crate) struct Values;
 
 pub(crate) fn put(key: &str, value: impl Into<Vec<u8>>) -> Request {

@@ -38,7 +38,7 @@ pub(super) struct Cluster {
     directory: TempDir,
 }
 
-/// The member of an earlier release, if there is one; else that of this build.
+/// Returns the member program of an earlier release, if there is one, and otherwise that of this build.
 pub(super) fn released() -> PathBuf {
     std::env::var_os("LESSOR_RAFT_RELEASED").map_or_else(current, PathBuf::from)
 }
@@ -48,7 +48,7 @@ pub(super) fn current() -> PathBuf {
 }
 
 impl Cluster {
-    /// Members 1 to 3, of which 1 leads.
+    /// Starts members 1 to 3, and makes member 1 the leader.
     pub(super) async fn start(program: PathBuf, faulty_disk: bool) -> Self {
         let network = Arc::<Network>::default();
         let directory = tempfile::tempdir().unwrap();
@@ -76,7 +76,7 @@ impl Cluster {
         cluster
     }
 
-    /// Members that are launched from now on run this.
+    /// Sets the program for the members that are launched from now on.
     pub(super) fn set_program(&self, program: PathBuf) {
         *self.program.lock().unwrap() = program;
     }
@@ -100,7 +100,7 @@ impl Cluster {
         id
     }
 
-    /// Only its own list has the new address.
+    /// Launches a member at a new address, which only its own list has.
     pub(super) async fn launch_at_new_address(&self, mut spec: Spec) {
         let id = spec.id;
         spec.listen = free_address();
@@ -116,13 +116,13 @@ impl Cluster {
         self.status(id).await;
     }
 
-    /// SIGKILL.
+    /// Kills a member with SIGKILL.
     pub(super) async fn kill(&self, id: u64) {
         let mut process = self.processes.lock().unwrap().remove(&id).unwrap();
         process.child.kill().await.unwrap();
     }
 
-    /// `Handle::stop`.
+    /// Stops a member with `Handle::stop`.
     pub(super) async fn stop(&self, id: u64) {
         let Process { mut child, calls } = self.processes.lock().unwrap().remove(&id).unwrap();
         drop(calls);
@@ -164,7 +164,7 @@ impl Cluster {
             .unwrap_or_else(|| panic!("member {id} has ended: {op:?}"))
     }
 
-    /// An operation whose reply is a number.
+    /// Runs an operation whose reply is a number.
     pub(super) async fn run(&self, id: u64, op: Op) -> u64 {
         self.call(id, op).await
     }
@@ -244,7 +244,7 @@ impl Cluster {
         }
     }
 
-    /// No keep-alive was lost at these members since the last call.
+    /// Asserts that no keep-alive was lost at these members since the last call.
     pub(super) async fn assert_none_lost(&self, members: &[u64]) {
         let mut lost = Vec::new();
         for id in members {

@@ -49,7 +49,7 @@ pub(crate) enum Op {
     Fsync(u64),
     /// Replaces the keep-alives of this member by so many new ones.
     Guard(u64),
-    /// Why keep-alives were lost.
+    /// Replies with the reason for each lost keep-alive.
     Lost,
     /// Writes values of `size` bytes to `keys` keys in turn. Replies with the number of refusals.
     Put {
@@ -61,7 +61,7 @@ pub(crate) enum Op {
     Fill(u64),
     /// Grants so many leases a second from now on, or as many as the machine can.
     Load(u64),
-    /// How many snapshots it has taken.
+    /// Replies with the number of snapshots that the member has taken.
     Snapshots,
 }
 

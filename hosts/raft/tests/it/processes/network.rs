@@ -19,7 +19,7 @@ pub(super) enum Link {
     Down,
     /// Bytes vanish. A connection that lost some never recovers.
     BlackHole,
-    /// Bytes a second, for all connections together.
+    /// The bandwidth is limited to this many bytes a second, for all connections together.
     Slow(u32),
 }
 
@@ -107,7 +107,7 @@ impl Network {
                     }
                     Link::Slow(rate) => {
                         let cost = Duration::from_secs(len as u64) / rate;
-                        // A little in the past, to make up for timers that fire late.
+                        // An idle link's schedule starts a little in the past, to make up for timers that fire late.
                         let idle = Instant::now() - Duration::from_millis(5);
                         let reserve = |port: &mut Port| {
                             *port

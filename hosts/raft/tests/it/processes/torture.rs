@@ -20,7 +20,7 @@ use super::workload::Workload;
 
 #[derive(Clone, Copy, Debug)]
 enum Fault {
-    /// The number of members affected at once.
+    /// Kills this many members at once.
     Kill(usize),
     Pause,
     DiskFull,

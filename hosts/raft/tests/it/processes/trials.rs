@@ -165,7 +165,7 @@ async fn stateless_learner_does_not_vote() {
     let cluster = Cluster::start(released(), true).await;
     cluster.run(1, Op::Put { count: 10, size: 1_000_000, keys: 10 }).await;
     let joiner = cluster.launch_joiner().await;
-    // It responds, but its snapshot takes 100 s.
+    // The joiner responds, but its snapshot takes 100 s.
     cluster.network.set(joiner, Link::Slow(100_000));
     let is_learning = async {
         eventually("a learner that responds", async || {
@@ -191,7 +191,7 @@ async fn graceful_stop_transfers_leadership() {
     let cluster = guarded(true).await;
     let renew = renewal(&cluster).await;
     let term = cluster.status(1).await.term;
-    // Keeps it in its shutdown for a while.
+    // A slow fsync keeps the leader in its shutdown for a while.
     cluster.run(1, Op::Fsync(100)).await;
     let start = Instant::now();
     let stop = async {
@@ -262,7 +262,7 @@ async fn leader_change_releases_forwarded_call() {
 #[tokio::test(flavor = "multi_thread")]
 async fn restart_at_new_address() {
     let cluster = Cluster::start(released(), false).await;
-    // First it can send but not be reached, so it is no quorum with the leader.
+    // At first member 3 can send but cannot be reached, so it forms no quorum with the leader.
     cluster.kill(3).await;
     let spec = cluster.spec(3);
     cluster.launch_as(super::member::Spec { listen: free_address(), ..spec.clone() }).await;
@@ -310,7 +310,7 @@ async fn oversized_request_is_not_proposed() {
         peak_memory(&cluster)
     );
     assert!(cluster.network.take_received(1) < MIB);
-    // The largest that is allowed.
+    // This is the largest request that is allowed.
     assert_eq!(cluster.run(2, Op::Put { count: 1, size: (8 << 20) - 2, keys: 1 }).await, 0);
     cluster.assert_none_lost(&[2]).await;
 }

@@ -16,7 +16,7 @@ async fn rolling_upgrade() {
     recover(&cluster, &[1, 2, 3]).await;
     // Enough for a snapshot that protocol 4 sends over a connection of its own.
     assert_eq!(cluster.run(1, Op::Put { count: 300, size: 10_000, keys: 300 }).await, 0);
-    // Each version leads the other, and sends it a snapshot. Member 2 first returns with the old one.
+    // Each version leads the other, and sends it a snapshot. Member 2 first restarts with the old version.
     for (leader, member, program) in
         [(1, 3, current()), (3, 2, released()), (1, 2, current()), (2, 1, current())]
     {
