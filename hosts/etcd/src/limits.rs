@@ -1,4 +1,5 @@
-//! The limits of a node that the server's flags set, and its timeouts. docs/reference/limits.md lists those that clients meet.
+//! A node's timeouts, and the limits that the server's flags set. docs/reference/limits.md lists those that affect
+//! clients.
 
 use std::time::Duration;
 
@@ -8,17 +9,19 @@ use std::time::Duration;
 pub struct NodeLimits {
     /// The largest write, in encoded bytes.
     pub request_bytes: usize,
-    /// The longest list of a transaction. A nested one has what its parent's longest list leaves.
+    /// The maximum length of each list in a transaction. A nested transaction's limit is its parent's, minus the length
+    /// of the parent's longest list.
     pub operations: usize,
-    /// Operations and comparisons over all levels and branches.
+    /// The maximum number of operations and comparisons in a transaction, over all levels and branches.
     pub nested_operations: usize,
     /// How long a request waits for a leader, and for this member to catch up.
     pub request_timeout: Duration,
-    /// A member that has not applied a committed entry after this time leaves the request to the leader.
+    /// How long a member waits to apply a committed entry. After that it sends a read through the leader's log, and
+    /// responds to a write without having applied it.
     pub apply_timeout: Duration,
-    /// Of the lease that a lock or campaign without one gets, in seconds.
+    /// The TTL, in seconds, of the lease that is granted for a lock or campaign request without one.
     pub lock_ttl: i64,
-    /// A keep-alive reports the whole TTL only if it was renewed within this time.
+    /// A keep-alive reports the whole TTL only if its renew took no longer than this.
     pub renew_age: Duration,
 }
 

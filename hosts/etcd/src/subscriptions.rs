@@ -1,6 +1,6 @@
-//! Who waits for a change of which keys, so that a commit wakes only those that it concerns.
+//! An index of the tasks that wait for changes of keys, so that a commit wakes only the tasks that it concerns.
 //!
-//! A subscription fires once, and is then gone. A revision with many changes so costs each subscriber one wake-up.
+//! A subscription fires once, and is then gone. So a revision with many changes costs each subscriber one wake-up.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -33,12 +33,12 @@ struct Mailbox {
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Edge {
-    /// At a key, or right after it.
+    /// The point at a key, or right after it if the flag is set.
     Key(Key, bool),
     End,
 }
 
-/// The subscriptions of one task, which tells them apart by tokens. Dropping it ends them.
+/// The subscriptions of one task, which identifies each by a token. Dropping the subscriber ends them.
 pub(crate) struct Subscriber {
     subscriptions: Subscriptions,
     id: u64,
@@ -65,13 +65,14 @@ impl Subscriptions {
         Subscriber { subscriptions: self.clone(), id, notify }
     }
 
-    /// Subscribers, or the ranges that are indexed if those are more.
+    /// Returns the number of subscribers, or the number of indexed ranges if that is larger.
     pub(crate) fn len(&self) -> usize {
         let index = self.lock();
         index.mailboxes.len().max(index.ranges.len())
     }
 
-    /// Takes all changes up to `revision`, in order. It must come before readers can see that revision.
+    /// Fires the subscriptions that `changes` concern. The caller passes all changes up to `revision`, in order, before
+    /// readers can see that revision.
     pub(crate) fn handle_changes(&self, revision: i64, changes: &[(i64, Key)]) {
         let index = &mut *self.lock();
         index.revision = revision;
@@ -91,7 +92,7 @@ impl Subscriptions {
         }
     }
 
-    /// Fires all, because the changes up to `revision` are unknown or the replica has closed.
+    /// Fires all subscriptions, because the changes up to `revision` are unknown or the replica has closed.
     pub(crate) fn handle_reset(&self, revision: i64) {
         let index = &mut *self.lock();
         let next = std::mem::replace(&mut index.revision, revision) + 1;
@@ -141,7 +142,7 @@ impl Subscriber {
         std::mem::take(&mut self.subscriptions.lock().mailbox(self.id).fired)
     }
 
-    /// Returns after a token has fired, and sometimes without.
+    /// Waits until a token has fired. Spurious wake-ups are possible.
     pub(crate) async fn woken(&self) {
         self.notify.notified().await;
     }

@@ -10,7 +10,8 @@ use crate::proto::etcdserverpb::request_op::Request;
 use crate::proto::store::Command;
 use crate::proto::store::command::Kind;
 
-/// For each change, operation and visited key. It is what a deletion adds to the history, besides key and value.
+/// The fixed cost of each change, operation and visited key. It equals what a deletion adds to the history, besides the
+/// key and the value.
 const STEP_BYTES: usize = 512;
 
 impl KeySpace {
@@ -21,8 +22,8 @@ impl KeySpace {
     }
 }
 
-/// An upper bound on the bytes that changes touch, and on those that they turn into old versions. Each method returns
-/// `None` as soon as that is too much.
+/// An upper bound on the bytes that changes touch, and on the bytes that they turn into old versions. Each method
+/// returns `None` as soon as the changes are too expensive.
 struct Cost<'a> {
     space: &'a KeySpace,
     bytes: usize,

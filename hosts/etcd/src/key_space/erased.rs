@@ -10,12 +10,12 @@ use crate::proto::store::{Erased as Record, erased::Span};
 pub(super) struct Erased(pub(super) Record);
 
 impl Erased {
-    /// Nothing is known about the revisions before `floor`.
+    /// Returns an empty summary, which knows nothing about the revisions before `floor`.
     pub(super) fn new(floor: i64) -> Self {
         Self(Record { floor, spans: Vec::new() })
     }
 
-    /// Takes keys with the last revision that was erased of each. The spans stay sorted and disjoint.
+    /// Adds keys, each with the revision of its last erased change. The spans stay sorted and disjoint.
     pub(super) fn extend(&mut self, keys: Vec<(&[u8], i64)>) {
         let known = self.0.spans.iter().map(|span| (&*span.first, &*span.last, span.revision));
         let new = keys.into_iter().map(|(key, revision)| (shorten(key), shorten(key), revision));
@@ -52,7 +52,7 @@ impl Erased {
 
 type Borrowed<'a> = (&'a [u8], &'a [u8], i64);
 
-/// Returns true, for `dedup_by`.
+/// Extends `span` to cover the next span. Always returns true, so that `dedup_by` drops the next one.
 fn join<'a>(span: &mut Borrowed<'a>, (_, last, revision): Borrowed<'a>) -> bool {
     *span = (span.0, last.max(span.1), revision.max(span.2));
     true

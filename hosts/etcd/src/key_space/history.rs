@@ -15,7 +15,7 @@ use crate::proto::mvccpb::{Event, KeyValue};
 
 pub(crate) type Key = Arc<[u8]>;
 
-/// The place of a change: its revision, and its order within that.
+/// The position of a change: its revision, and its order within that revision.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub(crate) struct Position {
     pub(crate) revision: i64,
@@ -27,7 +27,7 @@ pub(crate) struct Position {
 pub(crate) struct Version {
     pub(crate) at: Position,
     pub(crate) created: i64,
-    /// Counts the puts since it was created.
+    /// The number of puts since the key was created, or 0 for a tombstone.
     pub(crate) number: i64,
     pub(crate) lease: i64,
     pub(crate) value: Box<[u8]>,
@@ -57,7 +57,7 @@ impl Version {
         (key.len() + self.value.len()) as u64 + VERSION_OVERHEAD
     }
 
-    /// Part of the format.
+    /// This hash is part of the storage format, since the stored digest is a sum of such hashes.
     fn hash(&self, key: &[u8]) -> u64 {
         let Self { at, created, number, lease, value } = self;
         let numbers = [at.revision, at.sequence.into(), *created, *number, *lease];
@@ -89,7 +89,7 @@ impl Totals {
 /// members must agree on it.
 const VERSION_OVERHEAD: u64 = 256;
 
-/// A change in the order of revisions. It has what a compaction needs to know without a lookup of the key.
+/// An entry in the log of changes. It holds what a compaction needs, so that the key need not be looked up.
 pub(super) struct Logged {
     pub(super) key: Key,
     revision: i64,
@@ -97,7 +97,8 @@ pub(super) struct Logged {
     pub(super) is_deletion: bool,
     /// The bytes that a compaction frees when it reaches this revision: the replaced version, if that is older.
     freed_at: u32,
-    /// And when it passes it: the tombstone, and a replaced version of the same revision.
+    /// The bytes that a compaction frees when it passes this revision: the tombstone, and a replaced version of the
+    /// same revision.
     freed_after: u32,
 }
 
@@ -106,7 +107,8 @@ impl Logged {
         Position { revision: self.revision, sequence: self.sequence }
     }
 
-    /// What a compaction from one revision up to another frees, if this change lies between them.
+    /// Returns the bytes of this change that a compaction from `from` up to `to` frees. The change must lie between the
+    /// two.
     fn freed(&self, from: i64, to: i64) -> u64 {
         u64::from(if self.revision > from { self.freed_at } else { 0 })
             + u64::from(if self.revision < to { self.freed_after } else { 0 })
@@ -116,21 +118,22 @@ impl Logged {
 /// Why a compaction happens.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Cause {
-    /// As in etcd, no watch can start before it.
+    /// A client requested the compaction. As in etcd, no watch can start before its revision.
     Request,
     Automatic,
 }
 
 pub(crate) struct History {
-    /// Oldest first, never empty.
+    /// The versions of each key, oldest first. No list is empty.
     keys: BTreeMap<Key, VecDeque<Version>>,
     /// All changes from `compacted` on.
     changes: VecDeque<Logged>,
     live: Live,
-    /// -1 before the first compaction, as in etcd.
+    /// The revision of the last compaction. It is -1 before the first one, as in etcd.
     compacted: i64,
-    /// All events from a revision up to `compacted`. One commit can hold writes and their compaction, and watches that
-    /// were current must not miss those. Local to this member, and outside the quota.
+    /// A revision, and all events from it up to `compacted`. One commit can hold writes and their compaction, and
+    /// watches that were current must not miss those writes. The events are local to this member, and outside the
+    /// quota.
     just_compacted: (i64, Vec<Event>),
     erased: Erased,
     totals: Totals,
@@ -144,7 +147,8 @@ impl History {
         Self { keys, changes, live, compacted, just_compacted, erased, totals }
     }
 
-    /// A compaction keeps the changes of its revision, so the last one remains unless [`advance`](Self::advance) drops it.
+    /// Returns the latest revision. A compaction keeps the changes of its own revision, so the last change remains
+    /// unless [`advance`](Self::advance) drops it.
     pub(crate) fn revision(&self) -> i64 {
         self.changes.back().map_or(self.compacted.max(1), |last| last.revision)
     }
@@ -202,13 +206,13 @@ impl History {
             .flatten()
             .map(|(_, it)| it.at.revision);
         let oldest = range.is_single().then(|| self.get(range.key, self.compacted)).flatten();
-        // The summary can be coarse, but a key that is older than the watch proves it alone.
+        // The summary can be coarse, but a single key whose version predates the watch has certainly not changed.
         oldest.is_some_and(|version| version.at.revision < revision)
             || !(self.erased.overlaps(range, revision)
                 || counts_puts && remaining.any(|put| (revision..self.compacted).contains(&put)))
     }
 
-    /// Including deleted keys that are not compacted yet.
+    /// Returns the number of keys, including deleted keys that are not compacted yet.
     pub(crate) fn indexed_keys(&self) -> usize {
         self.keys.len()
     }
@@ -228,7 +232,7 @@ impl History {
         keys.map(move |(key, versions)| Some((key, live_at(versions, revision)?)))
     }
 
-    /// The changes from a revision on, each with its revision. `None` stands for one outside the range.
+    /// The changes from a revision on, each with its revision. `None` stands for a change outside the range.
     pub(crate) fn changes_from<'a>(
         &'a self,
         range: KeyRange<'a>,
@@ -260,7 +264,7 @@ impl History {
         (*from <= revision).then(|| events.iter().filter(is_wanted))
     }
 
-    /// A change as an event. It has no previous value if a read of that would be refused.
+    /// Converts a change to an event. The event has no previous value if the revision before it is compacted.
     pub(crate) fn event(&self, key: &[u8], version: &Version, wants_previous: bool) -> Event {
         let before = version.at.revision - 1;
         let has_previous = wants_previous && version.number != 1 && before >= self.compacted;
@@ -276,7 +280,7 @@ impl History {
         from.take_while(move |(of, _)| *of == lease).map(|(_, key)| key)
     }
 
-    /// Every lease that has a key, once for each.
+    /// Returns the lease of each attached key, so a lease with several keys is repeated.
     pub(crate) fn leases(&self) -> impl Iterator<Item = i64> {
         self.live.attached.iter().map(|(lease, _)| *lease)
     }
@@ -323,7 +327,7 @@ impl History {
         }
     }
 
-    /// Drops what only reads before `revision` need, and returns the dropped versions.
+    /// Drops and returns the versions that only reads before `revision` need.
     pub(super) fn compact(&mut self, revision: i64, cause: Cause) -> Vec<Position> {
         assert!(
             self.compacted < revision && revision <= self.revision(),
@@ -370,8 +374,8 @@ impl History {
         self.prune()
     }
 
-    /// Where a compaction leaves at most so many dead bytes, or else the last revision. It goes in steps of eight
-    /// changes, which is part of the format.
+    /// Returns the revision at which a compaction leaves at most `dead_bytes`, or else the last revision. The search
+    /// advances eight changes at a time, which is part of the format.
     pub(super) fn compaction_for(&self, dead_bytes: u64) -> i64 {
         let mut revision = self.compacted;
         let mut first = 0;
@@ -408,7 +412,8 @@ impl History {
     }
 
     fn first_change(&self, revision: i64) -> usize {
-        // Writes and current watches ask for the last few, where a binary search would miss the cache at each step.
+        // Writes and current watches want one of the last few changes, so try those first: a binary search would miss
+        // the CPU cache at each step.
         let is_earlier = |change: &Logged| change.revision < revision;
         if let Some(later) = self.changes.iter().rev().take(8).position(is_earlier) {
             return self.changes.len() - later;
@@ -456,8 +461,8 @@ fn logged(key: Key, previous: Option<&Version>, version: &Version) -> Logged {
     Logged { key, revision, sequence, is_deletion, freed_at: older, freed_after }
 }
 
-/// Drops the versions of a key that no read from `revision` on needs. Returns the last revision among them that an
-/// older remaining version does not stand for: that of a deletion, or of any version if none remains.
+/// Drops the versions of a key that no read from `revision` on needs. Returns the revision of the last change that
+/// leaves no trace: a dropped deletion, or any dropped version if none from before `revision` remains.
 fn trim(
     key: &[u8],
     versions: &mut VecDeque<Version>,

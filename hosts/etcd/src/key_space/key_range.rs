@@ -2,7 +2,7 @@
 
 use std::ops::Bound;
 
-/// One key if `end` is empty, all from `key` on if it is `\0`, and otherwise those from `key` up to but excluding it.
+/// A single key if `end` is empty, all keys from `key` on if `end` is `\0`, and otherwise the keys in `key..end`.
 #[derive(Clone, Copy)]
 pub(crate) struct KeyRange<'a> {
     pub(crate) key: &'a [u8],
@@ -30,7 +30,7 @@ impl<'a> KeyRange<'a> {
         }
     }
 
-    /// Never inverted, which a `BTreeMap` would reject with a panic.
+    /// Returns the bounds of the range. They are never inverted, because `BTreeMap::range` would panic.
     pub(crate) fn bounds(self) -> (Bound<&'a [u8]>, Bound<&'a [u8]>) {
         let end = match self.end {
             [] => Bound::Included(self.key),

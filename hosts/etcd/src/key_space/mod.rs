@@ -30,26 +30,27 @@ mod txn;
 mod validation;
 mod view;
 
-/// The request of the lease by which nodes get a read index. It never ends, and is hidden from clients.
+/// The request ID of the lease through which nodes get a read index. That lease never ends, and is hidden from clients.
 pub(crate) const READ_INDEX: lessor::RequestId =
     lessor::RequestId(u64::from_be_bytes(*b"readindx"));
 /// What a lease counts towards the quota.
 const LEASE_BYTES: u64 = 128;
-/// What an item of lessor's own clients counts, besides its key.
+/// What an item of a native client counts towards the quota, besides its key.
 const ITEM_BYTES: u64 = 128;
-/// Old versions get one part in so many of the quota.
+/// Old versions may take `1 / HISTORY_SHARE` of the quota.
 const HISTORY_SHARE: u64 = 16;
 
 pub(crate) struct KeySpace {
     history: History,
     leases: BTreeSet<i64>,
-    /// The engine's items, only for the quota.
+    /// The engine's items. They are tracked only for the quota.
     items: BTreeSet<Item>,
     item_bytes: u64,
     cluster_id: u64,
-    /// In the order of their IDs.
+    /// The cluster's members, sorted by ID.
     members: Vec<Member>,
-    /// The live bytes when a write was last refused for the quota. Local, and only for the alarm.
+    /// The live bytes when a write was last refused for the quota. It is local to this member, and only drives the
+    /// alarm.
     refused_at: Option<u64>,
     rows: Rows,
 }
@@ -69,7 +70,7 @@ impl KeySpace {
         }
     }
 
-    /// Reads all rows, in their order.
+    /// Loads a key space from all rows of its table, which must be in order.
     pub(crate) fn load(rows: &[u8], leases: BTreeSet<i64>) -> Result<Self, String> {
         let Loaded { meta, history, rows } = Rows::load(rows)?;
         let Meta { format, cluster_id, members, .. } = meta;
@@ -77,7 +78,8 @@ impl KeySpace {
         if format != FORMAT {
             space.save_compaction();
         }
-        // `lessor-raft leave` and `restore` apply the revokes at the end of a log without this host.
+        // `lessor-raft leave` and `restore` apply the revokes at the end of a log without this host, which leaves the
+        // keys of those leases behind.
         let ended = space.history.leases().filter(|lease| !space.leases.contains(lease));
         for lease in ended.collect::<BTreeSet<_>>() {
             space.handle_revoked(lease);
@@ -115,7 +117,7 @@ impl KeySpace {
         self.live_bytes() + LEASE_BYTES <= live_limit(quota)
     }
 
-    /// Those that exist take no more room.
+    /// Whether the quota has room for these items. Items that exist already need none.
     pub(crate) fn has_room_for_items(&self, items: &[Item], quota: u64) -> bool {
         let new: u64 =
             items.iter().filter(|item| !self.items.contains(*item)).map(item_bytes).sum();
@@ -180,12 +182,12 @@ impl KeySpace {
         }
     }
 
-    /// Ends a deferred commit, whose rows wait. Returns the changed keys with their revisions.
+    /// Ends a deferred commit, whose rows stay pending. Returns the changed keys with their revisions.
     pub(crate) fn take_changed(&mut self) -> Vec<(i64, Key)> {
         self.rows.take_changed()
     }
 
-    /// The size of the rows that wait.
+    /// The size of the pending rows, which are not stored yet.
     pub(crate) fn unstored_bytes(&self) -> usize {
         self.rows.pending_bytes()
     }
@@ -195,19 +197,20 @@ impl KeySpace {
         self.rows.take(self.history.digest(), knobs::REMOVED_ROWS.get())
     }
 
-    /// The rows to write, with the removal of all compacted ones.
+    /// Returns the rows to write, including the removal of every compacted row.
     pub(crate) fn take_all_rows(&mut self) -> Vec<u8> {
         self.rows.take(self.history.digest(), usize::MAX).0
     }
 
-    /// The removal of all compacted rows. It is idempotent, and later commits repeat it.
+    /// Returns a removal for every compacted row. Removals are idempotent, and later commits repeat them.
     pub(crate) fn removals(&self) -> Vec<u8> {
         self.rows.removals()
     }
 
     /// Skips to at least this revision, and compacts there.
     pub(crate) fn advance(&mut self, revision: i64) {
-        // A watch of the old cluster may be waiting for the very next one.
+        // Skip at least two revisions: a watch of the old cluster may be waiting for the very next one, and must be
+        // told that it is compacted.
         let revision = revision.max(self.history.revision() + 2);
         self.rows.discard(self.history.advance(revision));
         self.save_compaction();

@@ -13,15 +13,15 @@ use crate::proto::store::{Change, Digest, Erased as ErasedRecord, Meta, Row};
 pub(super) const FORMAT: u32 = 2;
 const META: Position = Position { revision: 0, sequence: 0 };
 const ERASED: Position = Position { revision: 0, sequence: 1 };
-/// Last, so that it shares its page with the changes that a commit appends.
+/// The digest's row sorts last, so that it shares its page with the changes that a commit appends.
 const DIGEST: Position = Position { revision: i64::MAX, sequence: 0 };
 
-/// What the table lacks.
+/// The writes and removals that the table has yet to receive.
 #[derive(Default)]
 pub(super) struct Rows {
-    /// For the current commit, each with a length prefix.
+    /// The encoded rows for the next commit to the store, each with a length prefix.
     pending: Vec<u8>,
-    /// The number of changes in them.
+    /// The number of changes that deferred commits have added to `pending`.
     pending_changes: usize,
     /// The changes that readers have not been shown, with their revisions.
     changed: Vec<(i64, Key)>,
@@ -116,7 +116,7 @@ impl Rows {
         self.push(ERASED, Some(erased.0.encode_to_vec()));
     }
 
-    /// Takes the versions that one compaction has dropped.
+    /// Queues the rows of the versions that one compaction has dropped for removal.
     pub(super) fn discard(&mut self, mut dropped: Vec<Position>) {
         dropped.sort_unstable();
         self.garbage.extend(dropped);
@@ -137,7 +137,8 @@ impl Rows {
         self.pending.len()
     }
 
-    /// Ends a commit. It removes so many compacted rows, and two more for each change, which outpaces the writers.
+    /// Ends a commit. It removes up to `removals` compacted rows, plus two for each change, so that removal outpaces
+    /// the writers.
     pub(super) fn take(&mut self, digest: u64, removals: usize) -> (Vec<u8>, Vec<(i64, Key)>) {
         let changed = self.take_changed();
         for _ in 0..removals.saturating_add(2 * std::mem::take(&mut self.pending_changes)) {

@@ -55,7 +55,7 @@ fn require(holds: bool, error: Error) -> Result<(), Error> {
     if holds { Ok(()) } else { Err(error) }
 }
 
-/// What a branch may write. A key must not be put twice, or be both put and deleted.
+/// The keys that a branch may write. A key must not be put twice, or be both put and deleted.
 #[derive(Default)]
 struct Writes<'a> {
     puts: BTreeSet<&'a [u8]>,
@@ -63,7 +63,8 @@ struct Writes<'a> {
 }
 
 impl<'a> Writes<'a> {
-    /// Accepts what etcd 3.5 does. That misses a delete without an upper bound, and one in a later nested transaction.
+    /// Collects a branch's writes, and accepts the same overlaps as etcd 3.5. Its check misses a delete without an
+    /// upper bound, and a delete in a later nested transaction.
     fn of(operations: &'a [RequestOp]) -> Result<Self, Error> {
         let requests = || operations.iter().filter_map(|operation| operation.request.as_ref());
         let mut writes = Self::default();

@@ -27,7 +27,7 @@ pub(crate) struct Budget {
 }
 
 impl Budget {
-    /// Little enough to run on an async thread.
+    /// Returns a budget that is small enough for a read on an async thread.
     pub(crate) fn small() -> Self {
         let keys = SMALL_READ_KEYS.get().min(SPARE_VISITS.get());
         Self { keys, bytes: SMALL_READ_BYTES.get().min(READ_BYTES.get()) }
@@ -170,7 +170,7 @@ fn passes_filter(request: &RangeRequest, version: &Version) -> bool {
         && within(version.created, request.min_create_revision, request.max_create_revision)
 }
 
-/// The keys are in order already.
+/// Compares two versions by the sort target. `Key` compares as equal, because the keys are in order already.
 fn compare_by(target: SortTarget, one: &Version, other: &Version) -> Ordering {
     match target {
         SortTarget::Key => Ordering::Equal,

@@ -29,7 +29,7 @@ pub struct Usage {
 }
 
 impl Node {
-    /// Lists the members. One that has never run has only its ID.
+    /// Lists the members. A member that has never run has only its ID.
     pub async fn member_list(
         &self,
         request: MemberListRequest,
@@ -47,7 +47,7 @@ impl Node {
         self.propose(Kind::Publish(Publish { member: Some(member), cluster_id })).await.map(drop)
     }
 
-    /// Replicates who the members are. Only their IDs and learner flags count.
+    /// Replicates the set of members. Only their IDs and learner flags are used.
     pub async fn set_membership(&self, members: Vec<Member>) -> Result<(), Error> {
         self.propose(Kind::Membership(Membership { members })).await.map(drop)
     }

@@ -16,7 +16,7 @@ use crate::proto::store::command::Kind;
 use crate::proto::store::reply::Refusal;
 
 impl Node {
-    /// Reads keys. Unless it is `serializable`, it sees every write that was acknowledged before.
+    /// Reads keys. Unless the request is `serializable`, it sees every write that was acknowledged before the call.
     pub async fn range(&self, request: RangeRequest) -> Result<RangeResponse, Error> {
         let request = RangeRequest { revision: request.revision.max(0), ..request };
         let (header, response) = only(self.txn(Request::RequestRange(request).into()).await?);
@@ -84,7 +84,8 @@ impl Node {
         Ok(CompactionResponse { header: self.propose(Kind::Compact(request)).await?.header })
     }
 
-    /// Drops the history before a revision, as the quota does: a watch from before it goes on if it has missed nothing.
+    /// Drops the history before a revision, as the quota does: a watch from an earlier revision continues if it has
+    /// missed no event.
     pub async fn compact_automatically(&self, revision: i64) -> Result<(), Error> {
         let kind = Kind::Compact(CompactionRequest { revision, physical: false });
         self.send(Command { automatic: true, ..self.command(kind) }).await.map(drop)

@@ -54,7 +54,8 @@ impl Node {
         &self,
         request: LeaseKeepAliveRequest,
     ) -> Result<LeaseKeepAliveResponse, Error> {
-        // Taken first, so that a watch from this revision sees the deletions if the lease then ends.
+        // The header is taken before the renew, so that a watch from its revision sees the deletions if the lease then
+        // ends.
         let header = self.header();
         let renewed = match visible(request.id) {
             Some(id) => self.renew(id).await,
@@ -64,8 +65,8 @@ impl Node {
         Ok(LeaseKeepAliveResponse { header, id: request.id, ttl })
     }
 
-    /// A renew can be delayed on its way back, or behind a client that reads slowly. It is then repeated, and if that
-    /// is slow too, its age is deducted.
+    /// Renews a lease, and returns the seconds that it has left. The response can be delayed on its way back, or behind
+    /// a client that reads slowly. The renew is then repeated, and if that is slow too, its age is deducted.
     async fn renew(&self, id: LeaseId) -> Result<i64, Error> {
         let executor = self.0.handle.executor();
         let attempt = |handle: Arc<Handle>| async move {
@@ -78,7 +79,7 @@ impl Node {
             (ttl, None) => (ttl, None),
             _ => self.retry_read(attempt).await?,
         };
-        // A client takes 0 for the end of its lease.
+        // A client takes a TTL of 0 to mean that its lease has ended.
         let left = seconds(ttl.saturating_sub(age.unwrap_or_default()));
         if left == 0 && age.is_some() { Err(Error::Timeout) } else { Ok(left) }
     }
@@ -134,7 +135,7 @@ fn visible(id: i64) -> Option<LeaseId> {
     LeaseId::new(id).filter(|id| *id != READ_INDEX.lease())
 }
 
-/// Rounded down, so that no client is told more than it has.
+/// Converts to whole seconds. It rounds down, so that no client is told that it has more time than it does.
 fn seconds(time: Duration) -> i64 {
     time.as_secs().try_into().unwrap_or(i64::MAX)
 }

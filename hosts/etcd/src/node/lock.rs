@@ -18,7 +18,7 @@ use crate::proto::etcdserverpb::{
 use crate::proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 
 impl Node {
-    /// Waits for a lock. If the future is dropped, it leaves the queue.
+    /// Waits for a lock. Dropping the future removes the caller from the queue.
     pub async fn lock(&self, request: LockRequest) -> Result<LockResponse, Error> {
         let held = self.acquire(&request.name, request.lease, Vec::new()).await?;
         Ok(LockResponse { header: self.header_at(held.confirmed_at), key: held.key })
@@ -47,7 +47,7 @@ impl Node {
         }
         let put =
             PutRequest { key: key.clone(), value, lease, prev_kv: true, ..PutRequest::default() };
-        // In a task, so that a key is cleaned up even if this call is cancelled while it is being written.
+        // Enqueue in a task, so that the key is cleaned up even if this call is cancelled while the write is in flight.
         let (sender, enqueued) = oneshot::channel();
         let enqueue = Waiter::new(self, &key).enqueue(queue.clone(), put);
         self.0.executor.spawn(async move { drop(sender.send(enqueue.await)) });
@@ -145,7 +145,7 @@ impl Queue {
         view.keys(self.range()).min_by_key(|(_, version)| version.created)
     }
 
-    /// The last key that was created before a revision, and when.
+    /// Returns the newest key that was created before the revision `created`, with its own create revision.
     fn before(&self, view: View<'_>, created: i64) -> Option<(Key, i64)> {
         let earlier = view.keys(self.range()).filter(|(_, version)| version.created < created);
         earlier
@@ -154,7 +154,7 @@ impl Queue {
     }
 }
 
-/// The last write of a key, if it is still the one that was created then.
+/// Returns the revision of a key's last write, or `None` if the key was deleted or recreated after `created`.
 fn written_at(view: View<'_>, (key, created): &(Key, i64)) -> Option<i64> {
     view.get(key).filter(|version| version.created == *created).map(|version| version.at.revision)
 }
@@ -165,8 +165,8 @@ struct Waiter {
     key: Vec<u8>,
     created: i64,
     written: i64,
-    /// Whether to delete the key on drop. A key that was the first when it was written stays, since another call may
-    /// have returned it.
+    /// Whether to delete the key on drop. A key that was first in its queue when it was written stays, since another
+    /// call may have returned it to a client.
     leaves: bool,
 }
 
@@ -240,7 +240,7 @@ impl Drop for Waiter {
         };
         let node = self.node.clone();
         self.node.0.executor.spawn(async move {
-            // The comparison makes it idempotent.
+            // The comparison makes the delete idempotent, so it is safe to retry.
             while matches!(node.txn(txn.clone()).await, Err(Error::NoLeader | Error::Timeout)) {}
             node.0.waiters.fetch_sub(1, Ordering::Relaxed);
         });

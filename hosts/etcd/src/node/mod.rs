@@ -31,14 +31,15 @@ mod watch;
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Settings {
-    /// For response headers. Default 1.
+    /// The member ID in response headers. Default 1.
     pub member: MemberId,
     /// Bounds keys, leases and history, in bytes of memory. Old versions get a sixteenth of it, beyond which they are
     /// compacted. Default 1 GiB.
     pub quota: u64,
     /// How often an idle watch that asked for it gets a progress notification. Default 10 minutes.
     pub progress_interval: Duration,
-    /// The size at which a watch response ends with the current revision, and that of a fragment. Default 1 MiB.
+    /// The size, in bytes, at which a watch response ends with the current revision. It is also the size of a fragment.
+    /// Default 1 MiB.
     pub watch_batch_bytes: usize,
     /// How many large reads run at a time on tokio's blocking threads. With 0 they run in the caller's task, as they
     /// must under the simulator. Default 0.
@@ -68,7 +69,7 @@ pub struct Node(Arc<Shared>);
 
 struct Shared {
     handle: RestartableHandle,
-    /// For the tasks that clean up after a lock or campaign call, whose own runtime may shut down.
+    /// Runs the tasks that clean up after a lock or campaign call, because the caller's own runtime may shut down.
     executor: Executor,
     replica: Replica,
     settings: Settings,
@@ -87,7 +88,8 @@ impl Node {
     /// The largest write, in encoded bytes.
     pub const MAX_REQUEST_BYTES: usize = 3 << 19;
 
-    /// `handle` must forward to the leader, and its engine must run on a [`KeyStore`](crate::KeyStore) with `replica`.
+    /// Creates a node. `handle` must forward to the leader, and its engine must run on a [`KeyStore`](crate::KeyStore)
+    /// with `replica`.
     ///
     /// Call it on a tokio runtime that lasts as long as the node: that runtime removes the keys of cancelled lock and
     /// campaign calls. Otherwise each call depends on its own runtime for that.
@@ -131,7 +133,8 @@ impl Node {
         self.wait_for_index(self.read_index().await?, self.limits().request_timeout).await
     }
 
-    /// As [`sync`](Self::sync), with its own timeout for each of the two steps, so that the error says who is slow.
+    /// Like [`sync`](Self::sync), but `timeout` applies to each of the two steps, so that the error tells whether the
+    /// leader or this member is slow.
     ///
     /// # Errors
     ///
@@ -159,15 +162,16 @@ impl Node {
         self.header_at(header.unwrap_or_default().revision)
     }
 
-    /// Finding a lease is a ReadIndex round whose response has the index, and it is forwarded like any request.
+    /// Gets a read index from the leader. A `grant_once` that finds its lease is a ReadIndex round whose response has
+    /// the index, and it is forwarded like any request.
     async fn read_index(&self) -> Result<LogIndex, Error> {
         let find =
             |handle: Arc<Handle>| async move { handle.grant_once(READ_INDEX, Ttl::MAX).await };
         Ok(self.retry_read(find).await?.index)
     }
 
-    /// Returns once a local read cannot go back behind an earlier response of this member. Normally it cannot,
-    /// and then this needs no leader.
+    /// Waits until a local read cannot be older than an earlier response of this member. Normally that holds already,
+    /// and then no leader is needed.
     async fn catch_up(&self) -> Result<(), Error> {
         let revealed = self.0.revealed_index.load(Ordering::Relaxed);
         if self.0.has_synced.load(Ordering::Relaxed) && self.0.replica.applied().0 >= revealed {
@@ -184,7 +188,7 @@ impl Node {
         Ok(())
     }
 
-    /// A read that may have to wait for a commit.
+    /// Reads the replica. The read may have to wait for a commit, and fails with `Lagging` if that times out.
     async fn read<T>(&self, read: impl FnOnce(View<'_>, &KeySpace) -> T) -> Result<T, Error> {
         let read = self
             .0
@@ -194,7 +198,8 @@ impl Node {
         read.await.unwrap_or(Err(Error::Lagging))
     }
 
-    /// A read that may take long, and so must not hold up renews on the async threads.
+    /// Runs a read that may take long on a blocking thread, if the settings allow it, so that it does not hold up
+    /// renews on the async threads.
     async fn read_large<T: Send + 'static>(
         &self,
         read: impl FnOnce(View<'_>, &KeySpace) -> T + Send + 'static,
@@ -212,7 +217,7 @@ impl Node {
         TokioRuntime::new().run_blocking(move || (replica.read_blocking(read), turn).0).await
     }
 
-    /// A read that passes over a range, which is rarely large.
+    /// Runs a read that scans `range`. Most ranges are small enough to read inline; the others go to `read_large`.
     async fn read_range<T: Send + 'static>(
         &self,
         range: KeyRange<'_>,
@@ -243,8 +248,8 @@ impl Node {
         let command = || HostCommand { payload: command.encode_to_vec(), ..HostCommand::default() };
         let replied =
             self.retry_write(|handle| async move { handle.host(command()).await }).await?;
-        // As in etcd, the member has the write when it responds, so it can serve it without the others. One that
-        // lags, as with a hung disk, still forwards writes.
+        // As in etcd, wait until this member has applied the write, so that it can serve it without its peers. A member
+        // that already lags, as with a hung disk, does not wait, and so still forwards writes.
         if self.0.replica.applied().0 >= self.0.revealed_index.load(Ordering::Relaxed) {
             let _ = self.wait_for_index(replied.index, self.limits().apply_timeout).await;
         }
@@ -285,7 +290,7 @@ impl Node {
         let mut deadline = None;
         loop {
             let (handle, restarts) = self.0.handle.running().await;
-            // A restarted engine gets the whole time to find its leader.
+            // A restarted engine gets the full timeout to find its leader.
             deadline.take_if(|(_, set_at)| *set_at != restarts);
             let (deadline, _) = *deadline.get_or_insert_with(|| (next_deadline(), restarts));
             let result = call(handle).await;

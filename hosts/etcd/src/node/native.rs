@@ -7,7 +7,7 @@ use super::Node;
 use crate::key_space::{KeySpace, READ_INDEX};
 
 impl Node {
-    /// Executes a request, or says why a client may not make it. Only for `lessor-server`; not a stable API.
+    /// Executes a native client's request, or rejects it with a reason. Only for `lessor-server`; not a stable API.
     #[doc(hidden)]
     pub async fn native_request(
         &self,
@@ -54,7 +54,7 @@ impl Node {
             }
             Err(_) => return Ok(Err(RequestError::NotPrimary { leader: None })),
         }
-        // A page that is not full ends a listing, so one more makes up for the hidden lease.
+        // A short page ends a listing, so request one extra lease to make up for the hidden one.
         let mut page = None;
         if let Request::Leases { limit, .. } = &mut request {
             page = Some(std::mem::replace(limit, limit.saturating_add(1)));

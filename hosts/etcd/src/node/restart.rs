@@ -45,7 +45,7 @@ impl Node {
 
 /// The handle of the engine that runs now.
 pub(super) struct RestartableHandle {
-    /// That of the first engine, so that instants stay comparable.
+    /// The executor of the first engine. It is kept across restarts, so that instants stay comparable.
     executor: Executor,
     state: Mutex<State>,
     resumed: Notify,
@@ -82,19 +82,19 @@ impl RestartableHandle {
         }
     }
 
-    /// Whether the engine that had so many restarts before it is paused or replaced.
+    /// Whether the engine is paused, or has restarted since `running` returned this count of restarts.
     pub(super) fn has_paused_since(&self, restarts: u64) -> bool {
         let state = self.state();
         state.is_paused || state.restarts != restarts
     }
 
-    /// Does not wait for a restart, so that lessor's own clients move to another member.
+    /// Sends a request without waiting for a restart to finish, so that native clients fail over to another member.
     pub(super) async fn request(&self, request: Request) -> Result<Response, CallError> {
         let handle = Handle::clone(&self.state().current);
         handle.request(request).await
     }
 
-    /// A timeout that starts over if a pause has taken some of it.
+    /// Runs `work` with a timeout, which starts over if it overlaps a pause.
     pub(super) async fn timeout<T>(
         &self,
         duration: Duration,

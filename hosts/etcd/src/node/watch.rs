@@ -10,7 +10,7 @@ use crate::proto::etcdserverpb::{WatchRequest, WatchResponse};
 use crate::watches::{Polled, Watches};
 
 impl Node {
-    /// Serves one watch stream. It goes on after `requests` has ended, and ends after an error.
+    /// Serves one watch stream. The stream continues after `requests` has ended, and ends after an error.
     ///
     /// It reads the history only when it is polled, so a client that does not read costs no memory.
     pub fn watch<S>(
@@ -64,7 +64,7 @@ impl WatchStream {
                 Some(request) = requests.next() => {
                     let Some(request) = request.request_union else { continue };
                     if !matches!(request, RequestUnion::CancelRequest(_)) {
-                        // etcd's Go client gives up its watches after `NoLeader`, and reconnects after others.
+                        // etcd's Go client gives up its watches after `NoLeader`, but reconnects after other errors.
                         let caught_up = node.catch_up().await;
                         caught_up.map_err(|error| if error == Error::NoLeader { Error::Lagging } else { error })?;
                     }

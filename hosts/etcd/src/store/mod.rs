@@ -18,24 +18,24 @@ mod tables;
 
 /// Wraps a store that has the [tables](with_tables) of the key space.
 ///
-/// [`HostTables`](lessor::backend::HostTables) alone would not do: it hears of no grant, and nothing runs after its
+/// [`HostTables`](lessor::backend::HostTables) alone would not do: it is not told of grants, and has no hook after its
 /// commit. A wrapper sees commands and lease changes in log order, and knows when they are stored.
 pub struct KeyStore<B> {
     inner: B,
     replica: Replica,
     is_loaded: bool,
-    /// Chooses the revision to skip to when it is loaded.
+    /// Chooses the revision to skip to when the store is loaded.
     advance_to: Option<Box<ChooseRevision>>,
     replies: Vec<(LogIndex, Vec<u8>)>,
     defers: bool,
-    /// The commits that the replica has and `inner` lacks. Their rows wait in the key space.
+    /// The deferred commits, which the replica has applied but `inner` lacks. Their rows are pending in the key space.
     unstored: Option<Transaction>,
 }
 
 type ChooseRevision = dyn Fn(i64, LogIndex) -> i64 + Send + Sync + UnwindSafe + RefUnwindSafe;
 
 impl<B: Backend> KeyStore<B> {
-    /// Fills `replica` when the engine loads the store, and closes it when dropped.
+    /// Wraps `inner`. The store fills `replica` when the engine loads it, and closes `replica` when it is dropped.
     pub fn new(inner: B, replica: Replica) -> Self {
         let (is_loaded, advance_to, replies, defers, unstored) = Default::default();
         Self { inner, replica, is_loaded, advance_to, replies, defers, unstored }
@@ -49,9 +49,9 @@ impl<B: Backend> KeyStore<B> {
         self
     }
 
-    /// For a restored store, before it founds a cluster of one: when it is loaded, it skips to at least this revision
-    /// and compacts there. Choose one that the old cluster never reached. Revisions then keep rising, and the watches
-    /// of the old cluster are told `compacted`. A new store is left as it is.
+    /// Makes a restored store skip to at least `revision` when it is loaded, and compact there. Use it before the store
+    /// bootstraps a cluster of one, with a revision that the old cluster never reached. Revisions then keep rising, and
+    /// the watches of the old cluster are told `compacted`. A new store is left as it is.
     #[must_use]
     pub fn advancing_to(self, revision: i64) -> Self {
         // A restore has raised the index above all of the old cluster's, and so above its revisions.
@@ -70,13 +70,13 @@ impl<B: Backend> KeyStore<B> {
     ///
     /// # Errors
     ///
-    /// Those of loading the store and committing to it.
+    /// Fails if loading the store or committing to it fails.
     pub fn purge(mut self) -> Result<(), BackendError> {
         let stored = self.load()?;
         if !self.replica.is_retained() {
             return self.rewrite(&stored, |_| {});
         }
-        // The replica is not changed, so it fits the store whether or not this commit becomes durable.
+        // The replica is not changed, so it matches the store whether or not this commit becomes durable.
         let removals = self.replica.read_blocking(|_, space| space.removals());
         let Stored { applied, digest, .. } = stored;
         let changes = vec![rows(applied, removals.map_err(BackendError::other)?)];
@@ -148,7 +148,7 @@ impl<B: Backend> KeyStore<B> {
         self.reload(applied, leases, items)
     }
 
-    /// Runs the commands, and commits the rows that they change in their place.
+    /// Runs the host commands, and commits the transaction with the resulting rows in place of those commands.
     fn apply(&mut self, mut transaction: Transaction) -> Result<(), BackendError> {
         let mut space = self.replica.lock();
         let compacted = space.history().compacted();

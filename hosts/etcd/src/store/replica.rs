@@ -23,16 +23,18 @@ struct Shared {
     revision: AtomicI64,
     cluster_id: AtomicU64,
     is_closed: AtomicBool,
-    /// Its engine restarts: it stays open without a store, and the next store takes it over instead of loading a copy.
+    /// Set while the engine restarts. The replica then stays open without a store, and the next store takes it over
+    /// instead of loading a copy.
     is_retained: AtomicBool,
-    /// The last leases that ended, with the revision right after. A lease change has no log index of its own.
+    /// The most recently ended leases, each with the revision right after its end. A lease change has no log index of
+    /// its own.
     ended: Mutex<VecDeque<(i64, i64)>>,
-    /// The lock was released, or `applied` rose.
+    /// Notified when the write lock is released, or `applied` rises.
     changed: Notify,
-    /// `revision` rose. Only for those who know that the next one concerns them.
+    /// Notified when `revision` rises. It is only for tasks that know that the next revision concerns them.
     revised: Notify,
     subscriptions: Subscriptions,
-    /// How many leases of clients it has seen granted.
+    /// How many grants of clients' leases this replica has applied.
     granted: AtomicU64,
 }
 
@@ -92,7 +94,7 @@ impl Replica {
         ended.iter().rfind(|(id, _)| *id == lease).map(|(_, revision)| *revision)
     }
 
-    /// Never blocks the thread, and holds the lock only while `read` runs.
+    /// Runs `read` on the key space. It never blocks the thread, and holds the lock only while `read` runs.
     pub(crate) async fn read<T>(
         &self,
         read: impl FnOnce(View<'_>, &KeySpace) -> T,
@@ -176,7 +178,7 @@ impl Replica {
         self.0.space.write().expect("a panic in a commit ends the engine")
     }
 
-    /// `None` while a reader holds the lock.
+    /// Takes the write lock, or returns `None` while a reader holds the lock.
     pub(super) fn try_lock(&self) -> Option<RwLockWriteGuard<'_, KeySpace>> {
         self.0.space.try_write().ok()
     }
@@ -203,8 +205,8 @@ impl Replica {
         self.0.ended.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
 
-    /// Shows readers a commit, whose changes are unknown after a snapshot. One that sees the index must see its
-    /// revision, and one that sees the revision must find its subscriptions fired.
+    /// Makes a commit visible to readers. `changed` is `None` if the changes are unknown, as after a snapshot. A reader
+    /// that sees the index must see its revision, and one that sees the revision must find its subscriptions fired.
     pub(super) fn publish(&self, applied: LogIndex, revision: i64, changed: Option<&[(i64, Key)]>) {
         match changed {
             Some([]) => {}

@@ -11,7 +11,7 @@ use prost::Message as _;
 
 use crate::proto::store::Row;
 
-/// By revision and sequence, so that writes append.
+/// The rows, keyed by revision and sequence so that writes append.
 const KEYS: TableDefinition<(i64, u32), &[u8]> = TableDefinition::new("etcd.keys");
 
 /// Gives a store the table of the key space. Wrap the result in a [`KeyStore`](super::KeyStore).

@@ -1,6 +1,6 @@
 //! The watches of one stream, without I/O. Each is a cursor into the history, so a slow client holds no buffer and
-//! delays no commit: it falls behind until a compaction cancels it. One that has caught up is idle, and costs nothing
-//! until its subscription fires.
+//! delays no commit: its watch falls behind until a compaction cancels it. A watch that has caught up is idle, and
+//! costs nothing until its subscription fires.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
@@ -27,12 +27,12 @@ const WATCH_BYTES: usize = 256;
 
 pub(crate) struct Watches {
     watches: BTreeMap<i64, Watch>,
-    /// Those to poll: all that are not idle, and idle ones whose progress notification is due.
+    /// The watches to poll: all that are not idle, and idle ones whose progress notification is due.
     active: BTreeSet<i64>,
     subscriber: Subscriber,
     bytes: usize,
     next_id: i64,
-    /// Watches take turns, from the one after this.
+    /// The watch that was polled last. Watches are polled round-robin, starting after this one.
     served_last: Option<i64>,
     wants_progress: bool,
     batch_bytes: usize,
@@ -43,7 +43,7 @@ pub(crate) struct Watches {
 #[derive(PartialEq, Debug)]
 pub(crate) enum Polled {
     Responded,
-    /// It has used up its budget. The caller lets other tasks run, and polls again.
+    /// The poll has used up its budget. The caller yields to other tasks, and polls again.
     Busy,
     /// Nothing happens before a subscription fires, or before this revision.
     IdleUntil(Option<i64>),
@@ -51,11 +51,11 @@ pub(crate) enum Polled {
 
 struct Watch {
     request: WatchCreateRequest,
-    /// The first revision that it has not seen.
+    /// The first revision that the watch has not seen.
     next: i64,
-    /// Whether it was polled while the history had its revision.
+    /// Whether the watch has been polled without being cancelled. Only then may it get just-compacted events.
     has_started: bool,
-    /// Whether it is subscribed. Then `next` may be out of date.
+    /// Whether the watch is subscribed. If so, `next` may be out of date.
     is_idle: bool,
     progress: Progress,
 }
@@ -116,7 +116,8 @@ impl Watches {
         }
     }
 
-    /// The interval of progress notifications has passed.
+    /// Handles the end of a progress interval: a notification becomes due for each watch that wants one and had no
+    /// events.
     pub(crate) fn handle_progress_timeout(&mut self) {
         for (id, watch) in self.watches.iter_mut().filter(|(_, it)| it.request.progress_notify) {
             if watch.progress == Progress::HadEvents {
@@ -128,12 +129,13 @@ impl Watches {
         }
     }
 
-    /// Returns when there may be something to [`advance`](Self::advance).
+    /// Waits until there may be something to [`advance`](Self::advance).
     pub(crate) async fn woken(&self) {
         self.subscriber.woken().await;
     }
 
-    /// The caller drains these before any other call, since fragments must not be separated.
+    /// Returns the next queued response. The caller must drain the queue before any other call, since fragments must
+    /// not be separated.
     pub(crate) fn poll_response(&mut self) -> Option<WatchResponse> {
         self.ready.pop_front()
     }
@@ -190,7 +192,7 @@ impl Watches {
     }
 
     fn create(&mut self, revision: i64, mut request: WatchCreateRequest) -> Result<i64, String> {
-        // Each event is compared with them, so there must be few.
+        // Drop duplicate and unknown filters, because each event is compared with the whole list.
         let filters = [FilterType::Noput, FilterType::Nodelete].map(i32::from);
         request.filters =
             filters.into_iter().filter(|filter| request.filters.contains(filter)).collect();

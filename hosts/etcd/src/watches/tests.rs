@@ -42,7 +42,7 @@ impl Stream {
         self
     }
 
-    /// The number of events and the compaction of each response.
+    /// Polls the watches until they are idle. Returns each response's number of events and its `compact_revision`.
     fn poll(&mut self) -> Vec<(usize, i64)> {
         let history = self.space.history();
         let view = View { history, revision: history.revision() };
