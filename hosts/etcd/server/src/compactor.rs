@@ -24,7 +24,7 @@ impl Compactor {
         Self { retention, samples: VecDeque::new() }
     }
 
-    /// The least time between two ticks. These are etcd's.
+    /// Returns the minimum time between two ticks. The intervals are those of etcd.
     pub(crate) fn interval(&self) -> Duration {
         match self.retention {
             Retention::Time(time) => (time.min(HOUR) / 10).max(Duration::from_millis(100)),
@@ -32,7 +32,7 @@ impl Compactor {
         }
     }
 
-    /// Returns the revision before which the history may go.
+    /// Returns the revision before which the history may be dropped.
     pub(crate) fn handle_tick(&mut self, revision: i64) -> Option<i64> {
         match self.retention {
             Retention::Revisions(revisions) => Some(revision - revisions),

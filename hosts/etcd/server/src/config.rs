@@ -15,7 +15,7 @@ use crate::data_dir::{DataDir, STORE};
 use crate::limits::{DEFAULT_MAX_STREAMS, MAX_STREAMS_PER_CONNECTION};
 use crate::url::Url;
 
-/// Between two health probes, unless [`Config::probe_interval`] is longer.
+/// The time between two health probes. While probes succeed, [`Config::probe_interval`] applies instead.
 pub(crate) const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(crate) struct Config {
@@ -28,7 +28,7 @@ pub(crate) struct Config {
     pub(crate) client_urls: Vec<Url>,
     pub(crate) metrics_urls: Vec<Url>,
     pub(crate) has_peer_tls: bool,
-    /// For lessor's own clients.
+    /// The listener for native clients.
     pub(crate) native: Option<ClientListener>,
     pub(crate) max_connections: u32,
     pub(crate) max_streams: u32,
@@ -42,12 +42,13 @@ pub(crate) struct Config {
     pub(crate) salvages: bool,
     pub(crate) keeps_revision: bool,
     pub(crate) min_revision: i64,
-    /// Between two health probes, while they succeed.
+    /// The time between two health probes, while they succeed.
     pub(crate) probe_interval: Duration,
 }
 
 impl Config {
-    /// The default flags, without what needs a file, a socket or a thread. Pings would come only after two hours.
+    /// Returns the default settings, minus everything that needs a file, a socket or a thread. Pings are off, since by
+    /// default the first would come only after two hours.
     pub(crate) fn embedded(id: MemberId, client_url: String) -> Self {
         let mut node = Settings::default();
         node.member = id;
@@ -78,7 +79,7 @@ impl Config {
             salvages: false,
             keeps_revision: false,
             min_revision: 0,
-            // No load balancer asks for its health, and each probe is a quorum round.
+            // No load balancer checks an embedded member's health, and each probe is a quorum round.
             probe_interval: Duration::from_secs(4),
         }
     }
@@ -87,18 +88,18 @@ impl Config {
         &self.data_dir.path
     }
 
-    /// A client of a peer port. With the ID 0 it accepts any member there.
+    /// Returns an admin client for a peer port. With the ID 0, the client accepts any member at that address.
     pub(crate) fn admin(&self, member: MemberId, address: &str) -> Admin {
         Admin::new(&self.raft.security, &self.raft.group, member, address)
             .with_platform(self.platform.clone())
     }
 
-    /// The shortest one.
+    /// Returns the shortest election timeout.
     pub(crate) fn election_timeout(&self) -> Duration {
         self.raft.tick * self.raft.election_ticks
     }
 
-    /// As `lessor-raft` takes it.
+    /// Formats the members as `lessor-raft` takes them: `ID=ADDRESS`, separated by spaces.
     pub(crate) fn member_list(&self) -> String {
         Vec::from_iter(self.raft.members.iter().map(|(id, address)| format!("{id}={address}")))
             .join(" ")

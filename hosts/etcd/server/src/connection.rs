@@ -24,16 +24,17 @@ use crate::config::Config;
 use crate::rpc;
 use crate::service::Service;
 
-/// Also closes an idle HTTP/1.1 connection.
+/// The timeout for reading HTTP/1.1 request headers. It also closes an idle HTTP/1.1 connection.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(600);
-/// h2 closes a connection that has more unread small frames than a 512th of this. A client sends one for each lease.
+/// The HTTP/2 connection window. h2 closes a connection that has more unread small frames than 1/512 of it, and a
+/// client sends one such frame for each lease.
 const CONNECTION_WINDOW: u32 = 64 << 20;
 
 pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
-/// Gets each request of a simulated connection, and the server's own handler for it. Not a stable API.
+/// Intercepts each request of a simulated connection. It also receives the server's own handler. Not a stable API.
 pub type Interceptor =
     Arc<dyn Fn(Request<Body>, Handler) -> BoxFuture<'static, Response<Body>> + Send + Sync>;
 /// Serves a request. Not a stable API.
@@ -91,8 +92,8 @@ pub(crate) async fn serve(
     connection.await
 }
 
-/// Polls a connection only after the other ready tasks have run. tokio would run it right after the first call that
-/// wakes it, and each response would be a write of its own.
+/// Polls a connection only after the other ready tasks have run. Otherwise tokio would poll it right after the first
+/// call that wakes it, and each response would need a write of its own.
 fn coalesce<T>(mut poll: impl FnMut(&mut Context<'_>) -> Poll<T>) -> impl Future<Output = T> {
     let mut has_yielded = true;
     poll_fn(move |cx| {

@@ -8,16 +8,18 @@ use lessor_raft::machine::FileSystem;
 
 pub(crate) const STORE: &str = "lessor.redb";
 pub(crate) const JOURNAL: &str = "lessor.redb.journal";
-/// Exists from a successful start with `--force-new-cluster` until one without.
+/// A marker file that exists from a successful start with `--force-new-cluster` until a start without it.
 pub(crate) const FORCED: &str = "forced";
-/// Exists from the first start of a member that joins until it is healthy, so that no restart makes it a founder.
+/// A marker file that exists from a joining member's first start until it is healthy, so that no restart makes it
+/// bootstrap a cluster.
 pub(crate) const JOINING: &str = "joining";
-/// Exists after an exit as a removed or superseded member. It tells a service manager not to restart it; the server never reads it.
+/// A marker file that exists after the member has exited as removed or superseded. It tells a service manager not to
+/// restart the member; the server never reads it.
 pub(crate) const REMOVED: &str = "removed";
-/// Format 1 is `1`, a space, the token and a newline. The default token has no file.
+/// The file with the cluster token. Format 1 is `1`, a space, the token and a newline. The default token has no file.
 const TOKEN: &str = "cluster-token";
 const DEFAULT_TOKEN: &str = "leases";
-/// The beginning of the names of the directories in which snapshots are made.
+/// The name prefix of the temporary directories in which snapshots are made.
 pub(crate) const SNAPSHOT_PREFIX: &str = "snapshot-in-progress-";
 
 #[derive(Clone)]
@@ -72,7 +74,7 @@ impl DataDir {
             .map_err(|error| format!("cannot write {}: {error}; check the disk", path.display()))
     }
 
-    /// The token of a start without `--initial-cluster-token`.
+    /// Returns the cluster token for a start without `--initial-cluster-token`.
     pub(crate) fn token(&self) -> Result<String, String> {
         let stored = if self.has(STORE)? { self.read(TOKEN)? } else { None };
         let token = stored.as_deref().map_or(Some(DEFAULT_TOKEN), parse_token);
@@ -87,7 +89,7 @@ impl DataDir {
         if self.read(TOKEN)? == text { Ok(()) } else { self.set(TOKEN, text.as_deref()) }
     }
 
-    /// A crash has left them, and they only take space.
+    /// Removes the snapshot directories that a crash has left behind, which only take space.
     pub(crate) fn remove_unfinished_snapshots(&self) {
         for entry in self.path.read_dir().into_iter().flatten().flatten() {
             if entry.file_name().to_string_lossy().starts_with(SNAPSHOT_PREFIX) {

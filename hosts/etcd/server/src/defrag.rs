@@ -15,12 +15,12 @@ use crate::config::Config;
 use crate::engine::{Engine, open_failure};
 use crate::service::{DRAIN_TIMEOUT, Service};
 
-/// What closing the store may write, and opening it too: a checkpoint, and a new journal.
+/// The disk space that closing or opening the store may need: a checkpoint, and a new journal.
 const HEADROOM_MIB: u64 = 16;
 const REOPEN_RETRIES: u32 = 30;
 const REOPEN_DELAY: Duration = Duration::from_secs(1);
 
-/// The inner result is for the client. After an outer error the member has no engine.
+/// Defragments the store. The inner result is for the client. After an outer error the member has no engine.
 pub(crate) async fn run(service: &Service) -> Result<Result<(), String>, Failure> {
     let config = &service.config;
     let engine = service.engine();
@@ -70,7 +70,7 @@ pub(crate) async fn run(service: &Service) -> Result<Result<(), String>, Failure
     Ok(compacted)
 }
 
-/// Unlike [`lessor_raft::compact`], this keeps to the member's cache size.
+/// Compacts the store's file. Unlike [`lessor_raft::compact`], this respects the member's cache size.
 fn compact(
     files: &dyn FileSystem,
     config: &lessor_raft::Config,
@@ -83,7 +83,8 @@ fn compact(
     Ok(())
 }
 
-/// The store or the peer port may be taken for a while, as by a backup that is still being copied.
+/// Reopens the engine, with retries. The store or the peer port may be in use for a while, for example by a backup that
+/// is still being copied.
 async fn reopen(stopped: &Engine, config: &Config, replica: &Replica) -> Result<Engine, String> {
     let mut retries = 0..REOPEN_RETRIES;
     loop {

@@ -22,11 +22,11 @@ use crate::{connection, lifecycle};
 
 /// A running member whose store is a `KeyStore`.
 pub struct Member {
-    /// Its ID.
+    /// The member's ID.
     pub id: MemberId,
-    /// What the member list tells clients.
+    /// The URL that the member list gives to clients.
     pub client_url: String,
-    /// Its engine, which forwards.
+    /// The handle of the member's engine. It must forward requests to the leader.
     pub handle: Handle,
     /// Its view of the group.
     pub group: Group,
@@ -50,19 +50,19 @@ pub async fn serve(
 pub struct Options {
     pub(crate) config: Config,
     pub(crate) process: Process,
-    /// Without one, the server opens its data directory.
+    /// A member that is already running. With `None`, the server opens its data directory.
     pub member: Option<Member>,
 }
 
 impl Options {
-    /// The default flags, without a port.
+    /// Returns the options to serve a running member with the default flags, and without listening on a port.
     #[must_use]
     pub fn for_member(member: Member) -> Self {
         let config = Config::embedded(member.id, member.client_url.clone());
         Self { config, process: Process::default(), member: Some(member) }
     }
 
-    /// For values that no flag allows.
+    /// Gives access to the node's settings, to set values that no flag allows.
     pub fn settings(&mut self) -> &mut Settings {
         &mut self.config.node
     }
@@ -76,7 +76,7 @@ pub struct Load {
 }
 
 impl Load {
-    /// Those that are in use, with their amount.
+    /// Returns the resources that are in use, each with its amount.
     #[must_use]
     pub fn busy(&self) -> Vec<(&'static str, usize)> {
         let Some(service) = self.service.upgrade() else { return Vec::new() };
@@ -93,15 +93,15 @@ impl Load {
 /// What serves the calls of a member that [`run`] has started.
 #[derive(Clone)]
 pub struct Started {
-    /// For etcd's calls.
+    /// Serves etcd's RPCs.
     pub node: Node,
-    /// For lessor's own.
+    /// Serves native requests.
     pub handle: Handle,
-    /// Its view of the group.
+    /// The member's view of the group.
     pub group: Group,
-    /// For `snapshot save`. `None` if another program has opened the member.
+    /// The source of backups for `snapshot save`. `None` if another program has opened the member.
     pub backups: Option<BackupSource>,
-    /// Its resources.
+    /// Measures the server's resources.
     pub load: Load,
 }
 
@@ -134,7 +134,7 @@ pub async fn run<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
     ended.await.map_err(|failure| failure.message)
 }
 
-/// For a server that has only its ports.
+/// Returns a stream that never yields a connection, for a server that serves only its ports.
 pub fn no_connections() -> impl Stream<Item = (tokio::io::Empty, Option<Interceptor>)> {
     futures_util::stream::pending()
 }
@@ -172,7 +172,7 @@ async fn accept<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
         };
         let served = service.clone();
         service.config.platform.spawn_detached(Box::pin(async move {
-            // A client that leaves is no failure of the server.
+            // A client that disconnects is not a failure of the server.
             let _ = connection::serve(stream, "a client", served, serves_rpcs, interceptor).await;
         }));
     }

@@ -30,9 +30,9 @@ pub(crate) struct Engine {
 /// Why the cluster does not accept a member's store.
 #[derive(PartialEq, Eq)]
 pub(crate) enum Rejected {
-    /// It knows another store under that ID, or was bootstrapped differently.
+    /// The cluster knows another store under that member ID, or was bootstrapped differently.
     Mismatch,
-    /// It was recovered without it.
+    /// The cluster was recovered without this member.
     Superseded,
 }
 
@@ -93,7 +93,7 @@ impl Engine {
         self.backups.is_some()
     }
 
-    /// Ends the streams, and returns when the waiters among them have left their queues.
+    /// Ends the streams, and waits until all lock and campaign calls have left their queues.
     pub(crate) async fn drain(&self) {
         self.closing.close();
         while self.node.has_waiters() {
@@ -106,7 +106,7 @@ impl Engine {
         Rejected::of(&*timeout(STOP_TIMEOUT, self.handle.stop()).await.ok()?.err()?)
     }
 
-    /// A leader hands over first.
+    /// Stops the engine. A leader transfers its leadership first.
     pub(crate) async fn stop(&self) -> Result<(), String> {
         let Ok(stopped) = timeout(STOP_TIMEOUT, self.handle.stop()).await else {
             return Err(format!("the store did not close within {STOP_TIMEOUT:?}; check the disk"));
@@ -120,7 +120,7 @@ impl Engine {
 }
 
 pub(crate) fn open_failure(error: &OpenError) -> String {
-    // Nothing else has the store's name in a data directory, so it is cut or corrupt.
+    // In a data directory only the store has this file name, so a file that looks foreign is truncated or corrupt.
     let is_foreign = matches!(error, OpenError::Backend(BackendError::Foreign { .. }));
     format!("{error} ({})", advice(if is_foreign { Remedy::Replace } else { error.remedy() }))
 }

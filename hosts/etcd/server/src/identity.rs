@@ -1,5 +1,5 @@
-//! Which ID this member has. A name has its [first ID](lessor_raft::member_id) until that is retired. A later one
-//! is kept in a file.
+//! Resolves this member's ID. A name has its [first ID](lessor_raft::member_id) until that ID is retired. A replacement
+//! ID is kept in a file.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,12 +15,12 @@ use crate::Failure;
 use crate::config::Config;
 use crate::data_dir::{JOINING, STORE};
 
-/// Format 1 is one line: `1`, the ID and the name, with spaces between them.
+/// The file with a replacement ID. Format 1 is one line: `1`, the ID and the name, with spaces between them.
 const FILE: &str = "member-id";
 const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// By the first ID of the member that was asked.
+/// The peers' responses, keyed by each peer's first ID.
 type Replies = BTreeMap<MemberId, io::Result<Roster>>;
 
 /// Replaces the IDs in the configuration, which come from names, by the actual ones.
@@ -55,7 +55,8 @@ pub(crate) async fn resolve(config: &mut Config) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The remedy, if the store does not open because the file with its ID is lost, corrupt, or that of an earlier store.
+/// Returns an error message with the remedy, if the store does not open because the file with its ID is lost, corrupt,
+/// or left over from an earlier store.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the enum is non-exhaustive")]
 pub(crate) fn explain(config: &Config, error: &OpenError) -> Option<String> {
     let (OpenError::Log { error: cause, .. } | OpenError::Engine(DriverError::Log(cause))) = error
@@ -85,7 +86,7 @@ pub(crate) async fn check_token(config: &Config, roster: &Roster) -> Result<(), 
     if addresses.is_empty() {
         addresses.extend(raft.members.values().map(Some));
     }
-    // The token is checked before the ID, also by earlier releases.
+    // A peer checks the token before the member ID, also in earlier releases.
     let ask = async |address: &String| config.admin(MemberId(0), address).status().await;
     let asked = join_all(addresses.iter().flatten().map(|address| ask(address))).await;
     let refusals =
@@ -93,7 +94,7 @@ pub(crate) async fn check_token(config: &Config, roster: &Roster) -> Result<(), 
     if 2 * refusals.len() > addresses.len() { Err(wrong_token(refusals[0])) } else { Ok(()) }
 }
 
-/// Asks the other members what they know of this one, whose data directory is empty.
+/// Finds the ID for this member, whose data directory is empty, by asking its peers.
 async fn discover(config: &mut Config) -> Result<MemberId, Failure> {
     let raft = &config.raft;
     let first = raft.member;
@@ -132,7 +133,7 @@ async fn discover(config: &mut Config) -> Result<MemberId, Failure> {
             lost.0
         )
     })?;
-    // The cluster runs without this member, so it cannot found it, whatever --initial-cluster-state says.
+    // The cluster runs without this member, so the member must not bootstrap it, whatever --initial-cluster-state says.
     if roster.get(id).is_none() {
         config.raft.joins = true;
         info!(id = id.0, "not a member of the running cluster; waiting for `member add`");
@@ -155,7 +156,8 @@ fn newest(replies: &Replies) -> Option<&Roster> {
     Roster::prevailing(replies.values().flatten())
 }
 
-/// A peer that has been replaced refuses a connection to its first ID.
+/// Puts the peers' replacement IDs into the configuration. A peer that has been replaced refuses a connection to its
+/// first ID.
 fn use_actual_ids(config: &mut Config, replies: &Replies) {
     let (Some(roster), members) = (newest(replies), &mut config.raft.members) else { return };
     for (first, reply) in replies.iter().filter(|(first, _)| roster.get(**first).is_none()) {
@@ -174,7 +176,7 @@ fn use_actual_ids(config: &mut Config, replies: &Replies) {
     }
 }
 
-/// The ID for an empty store, or that of the member whose store is lost.
+/// Returns the ID for an empty store. The error is the ID of a member that has lost its store.
 fn choose(roster: &Roster, first: MemberId, address: &str) -> Result<MemberId, MemberId> {
     let added = || roster.at(address).filter(|entry| is_replacement_id(entry.member));
     match roster.get(first).or_else(added) {

@@ -44,7 +44,7 @@ struct Failure {
 }
 
 impl Failure {
-    /// A restart with the same flags would not help.
+    /// A failure that the flags cause, so that a restart with the same flags would not help.
     fn flags(message: String) -> Self {
         Self { code: 2, message }
     }

@@ -17,9 +17,9 @@ use crate::engine::{Engine, Rejected, open_failure};
 use crate::service::{Defragmented, Process, STREAM_CLOSE_GRACE, Service};
 use crate::{Failure, defrag, identity, monitor, native};
 
-/// Opens the data directory, unless another program has `opened` the engine. `accept` serves the listeners, and ends the
-/// server if it returns. `permits` limits the connections of clients in any protocol. `on_engine` is called whenever an
-/// engine has started.
+/// Runs the server. It opens the data directory, unless another program has `opened` the engine. `accept` serves the
+/// listeners, and ends the server if it returns. `permits` limits the connections of clients in any protocol.
+/// `on_engine` is called whenever an engine has started.
 pub(crate) async fn run<A: Future<Output = ()>>(
     mut config: Config,
     opened: Option<Engine>,
@@ -73,20 +73,20 @@ async fn run_engines(
             Some(reply) = defragmentations.recv() => reply,
         };
         let result = defrag::run(service).await?.inspect_err(|error| warn!("{error}"));
-        // The client may have left.
+        // The client may have disconnected.
         let _ = reply.send(result);
     }
     info!("shutting down");
     Ok(())
 }
 
-/// Readies the data directory, and finds the member's ID. That may wait for a peer, and can be cancelled.
+/// Prepares the data directory, and resolves the member's ID. That may wait for a peer, and can be cancelled.
 async fn prepare(config: &mut Config) -> Result<(), Failure> {
     let directory = &config.data_dir;
     directory.files.create_directory(&directory.path).map_err(|error| {
         format!("cannot create {}: {error}; set --data-dir", directory.path.display())
     })?;
-    // Before the ID is resolved, which would take the directory for a new one.
+    // Check this before the ID is resolved, which would mistake a directory without a store for a new one.
     reject_orphaned_journal(&directory.files, &config.raft.path)
         .map_err(|error| error.to_string())?;
     identity::resolve(config).await?;
@@ -122,7 +122,7 @@ impl Running {
     async fn open(config: Config, process: Process) -> Result<Self, Failure> {
         let is_new = !config.data_dir.has(STORE)?;
         if !config.forces_new_cluster {
-            // Only the store needs to be writable.
+            // The error is ignored, because only the store needs to be writable.
             let _ = config.data_dir.set(FORCED, None);
         }
         let engine = Engine::open(&config).await;
@@ -130,7 +130,7 @@ impl Running {
             identity::explain(&config, &error)
                 .unwrap_or_else(|| naming_store(&open_failure(&error), &config))
         })?;
-        // Until now the force could fail, and must be repeatable.
+        // The marker is written only now, because a forced start that fails earlier must be repeatable.
         if config.forces_new_cluster
             && let Err(error) = config.data_dir.set(FORCED, Some(""))
         {
@@ -158,7 +158,7 @@ impl Running {
         Ok(Self { service: Arc::new(Service::new(config, engine, status, process)), is_new: false })
     }
 
-    /// `ended` is why it stops. An error of the engine takes precedence.
+    /// Stops the server. `ended` is the reason, but an error of the engine takes precedence.
     async fn stop(&self, ended: Result<(), Failure>) -> Result<(), Failure> {
         let service = &self.service;
         let directory = &self.service.config.data_dir;
@@ -184,7 +184,7 @@ impl Running {
     }
 }
 
-/// Makes the advice to resume a store a command that can be pasted into a shell.
+/// Inserts the store's path into the advice to resume it, so that the command can be pasted into a shell.
 fn naming_store(message: &str, config: &Config) -> String {
     let path = std::path::absolute(&config.raft.path).unwrap_or_else(|_| config.raft.path.clone());
     let quoted = path.display().to_string().replace('\'', r"'\''");

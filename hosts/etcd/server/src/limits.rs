@@ -9,5 +9,5 @@ pub(crate) const MAX_STREAMS_PER_CONNECTION: u32 = 4_096;
 pub(crate) const MAX_REQUEST_BYTES: usize = 32 << 20;
 /// File descriptors that clients cannot take, because the store, the peers and the metrics listeners need them.
 pub(crate) const RESERVED_FILES: u64 = 256;
-/// Connections to all metrics listeners together.
+/// The maximum number of connections to all metrics listeners together.
 pub(crate) const MAX_METRICS_CONNECTIONS: usize = 64;

@@ -8,19 +8,19 @@ use tempfile::TempDir;
 
 /// The methods that take a path may block.
 pub(crate) trait Machine: Send + Sync {
-    /// 0 if it is unknown.
+    /// Returns the file's size, or 0 if it is unknown.
     fn file_bytes(&self, path: &Path) -> u64;
     /// Checks that a directory has room for twice this many MiB, and holds half of that until the file is dropped.
     fn reserve(&self, directory: &Path, mebibytes: u64) -> io::Result<Option<File>>;
     fn temporary_directory(&self, parent: &Path, prefix: &str) -> io::Result<Option<TempDir>>;
     /// Tells the supervisor that the server is ready.
     fn notify_ready(&self);
-    /// In the text format of Prometheus.
+    /// Returns the process's metrics, in the text format of Prometheus.
     fn process_metrics(&self) -> String;
     fn dropped_log_lines(&self) -> u64;
 }
 
-/// Its disk does not fill up and has no directories, and nothing supervises its process.
+/// A machine whose disk never fills up and has no directories, and whose process has no supervisor.
 pub(crate) struct SimulatedMachine;
 
 impl Machine for SimulatedMachine {

@@ -16,13 +16,14 @@ use crate::engine::Engine;
 use crate::service::Service;
 use crate::{Failure, identity};
 
-/// Without a leader. With one, the status is read at each change of the role, and at each probe interval.
+/// How often the status is read while there is no leader. With a leader, it is read at each change of the role, and at
+/// each probe interval.
 const STATUS_INTERVAL: Duration = Duration::from_millis(50);
 const TOKEN_INTERVAL: Duration = Duration::from_secs(2);
-/// In election timeouts, as are the next two. It outlasts an election.
+/// The timeout of a health probe, which outlasts an election. This constant and the next two count election timeouts.
 const PROBE_TIMEOUT: u32 = 4;
 const UNHEALTHY_WITHOUT_LEADER: f64 = 1.5;
-/// As in etcd, after this long without a leader the streams end that require one.
+/// As in etcd, streams that require a leader end after this long without one.
 const LEADER_GRACE: u32 = 3;
 
 /// Returns when the engine has ended, and with an error if this member was removed or has the wrong token.
@@ -92,7 +93,7 @@ async fn probe(service: &Service, engine: &Engine) -> Infallible {
             && let Err(error) = update_members(engine, &service.config.own).await
         {
             warn!(%error, "cannot update the member list; will retry");
-            // Clients that follow the list could not find a member that was never in it.
+            // Keep the previous health: clients that follow the list could not find a member that was never in it.
             health = service.health();
         }
         if health.is_ok() && !service.was_healthy() && engine.has_data_dir() {
@@ -109,7 +110,8 @@ async fn probe(service: &Service, engine: &Engine) -> Infallible {
     }
 }
 
-/// The cluster has accepted this member and its token, so later starts need no flag for either.
+/// Saves the token, and removes the `JOINING` marker. The cluster has accepted this member and its token, so later
+/// starts need no flag for either.
 async fn note_first_health(config: &Config) {
     let directory = config.data_dir.clone();
     let token = config.raft.group.clone();
@@ -125,7 +127,8 @@ fn report_ready(service: &Service) {
     service.process.machine.notify_ready();
 }
 
-/// Every member keeps track, so that a new leader can go on.
+/// Runs the automatic compaction. Only the leader compacts, but every member samples revisions, so that a new leader
+/// can take over.
 async fn compact(service: &Service, engine: &Engine) -> Infallible {
     let Some(mut compactor) = service.config.retention.map(Compactor::new) else {
         return std::future::pending().await;
@@ -144,7 +147,8 @@ async fn compact(service: &Service, engine: &Engine) -> Infallible {
     }
 }
 
-/// Each member maintains its own entry, and the leader the set of entries.
+/// Updates the replicated member list. Each member maintains its own entry, and the leader maintains the set of
+/// entries.
 async fn update_members(Engine { node, group, .. }: &Engine, own: &Member) -> Result<(), Error> {
     let listed = node.member_list(MemberListRequest::default()).await?.members;
     let mut changed = false;

@@ -28,7 +28,8 @@ pub(crate) async fn bind(
     Ok(Some(port))
 }
 
-/// The port outlasts the engine's restart for a defragmentation, and its clients stay until the leadership is handed over.
+/// Serves the native port in a task. The port outlasts the engine's restart for a defragmentation, and its clients stay
+/// connected until the leadership is transferred.
 pub(crate) fn spawn(port: Option<ClientPort>, service: &Arc<Service>) {
     let (Some(port), served) = (port, service.clone()) else { return };
     service.config.platform.spawn_detached(Box::pin(async { match serve(port, served).await {} }));

@@ -1,5 +1,5 @@
-//! How long a renew may wait for a defragmentation. The other members go on expiring leases, so its client must move
-//! to one of them in time.
+//! How long a renew may wait for a defragmentation. The other members go on expiring leases, so the client must fail
+//! over to one of them in time.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -12,15 +12,15 @@ use tokio::time::{sleep, timeout};
 use crate::engine::Engine;
 use crate::{knobs, lock};
 
-/// Clients renew after a third of the TTL. Waiting for another third leaves them the last.
+/// A renew may wait for a third of the TTL. Clients renew after the first third, so the last is left to fail over.
 const TTL_SHARE: u32 = 3;
-/// Taken off the wait: etcd's Go client renews up to half a second late, and pauses as long before it reconnects.
+/// Subtracted from the wait: etcd's Go client renews up to half a second late, and pauses as long before it reconnects.
 const CLIENT_DELAY: Duration = Duration::from_secs(1);
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
 pub(crate) struct RenewDeadlines {
-    /// By lease, while deadlines are enforced.
+    /// The TTL of each lease. `None` unless deadlines are enforced.
     ttls: Mutex<Option<BTreeMap<i64, Duration>>>,
     enforced: Notify,
 }
@@ -29,7 +29,8 @@ pub(crate) struct RenewDeadlines {
 pub(crate) struct Enforced<'a>(&'a RenewDeadlines);
 
 impl RenewDeadlines {
-    /// `None` if the others have no quorum without this member, so that no lease expires.
+    /// Enforces the deadlines until the guard is dropped. Returns `None` if the other members have no quorum without
+    /// this one, since no lease expires then.
     pub(crate) async fn enforce(&self, engine: &Engine) -> Option<Enforced<'_>> {
         let roster = engine.group.roster().await.ok()?;
         let voters =
@@ -75,7 +76,8 @@ impl RenewDeadlines {
         }
     }
 
-    /// Zero for a lease that was not listed, since it may be short.
+    /// Returns the lease's TTL while deadlines are enforced. It is zero for a lease that was not listed, which may be
+    /// short.
     fn ttl(&self, lease: i64) -> Option<Duration> {
         Some(lock(&self.ttls).as_ref()?.get(&lease).copied().unwrap_or_default())
     }

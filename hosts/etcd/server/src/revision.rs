@@ -1,14 +1,15 @@
-//! The revision with which a recovered cluster starts. The old cluster may have got further than any store shows, so it
-//! comes from the clock.
+//! The revision with which a recovered cluster starts. The old cluster may have got further than any store shows, so
+//! the revision is derived from the clock.
 
-/// Lua's cjson prints larger numbers with rounded digits.
+/// Revisions stay below this limit, because Lua's cjson prints larger numbers with rounded digits.
 const LIMIT: u64 = 100_000_000_000_000;
 /// The start of 2025, in microseconds since 1970. Counting from there stays below the limit until 2056.
 const EPOCH: u64 = 1_735_689_600_000_000;
 /// No cluster sustains 100,000 revisions a second.
 const MICROS_PER_REVISION: u64 = 10;
 
-/// `now` is in microseconds since 1970, and so is `index`, unless the operator chose it.
+/// Returns the least revision for a recovered store. `now` is in microseconds since 1970, and so is `index`, unless the
+/// operator chose it.
 pub(crate) fn after_recovery(stored: i64, index: u64, now: u64, is_alone: bool) -> i64 {
     // Of several founders the one with the highest index leads, so no other may start at a higher revision.
     let time = if is_alone || index < EPOCH { index.max(now) } else { index };

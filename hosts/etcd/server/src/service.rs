@@ -25,15 +25,15 @@ use crate::renew_deadlines::RenewDeadlines;
 use crate::series::Statistics;
 use crate::{knobs, lock};
 
-/// The version whose behaviour is matched. Clients choose paths and features by it.
+/// The version of etcd whose behaviour the server matches. Clients choose paths and features by it.
 pub(crate) const ETCD_VERSION: &str = "3.5.16";
 
-/// Takes the result of a defragmentation.
+/// The channel on which the result of a defragmentation is sent to its caller.
 pub(crate) type Defragmented = oneshot::Sender<Result<(), String>>;
 
 /// How long a shutdown waits for calls in flight.
 pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
-/// After the engine has stopped, streams get so long to tell their clients.
+/// How long streams get to notify their clients after the engine has stopped.
 pub(crate) const STREAM_CLOSE_GRACE: Duration = Duration::from_millis(50);
 
 /// What a service has besides its member. By default it uses no file and no socket.
@@ -84,14 +84,14 @@ pub(crate) struct Service {
     pub(crate) config: Config,
     pub(crate) admission: Admission,
     pub(crate) process: Process,
-    /// Calls hold it for reading, and a defragmentation for writing.
+    /// Calls hold this lock for reading, and a defragmentation holds it for writing.
     pub(crate) gate: RwLock<()>,
     pub(crate) renew_deadlines: RenewDeadlines,
     /// Has no permits; closing it wakes all connections.
     pub(crate) shutdown: Semaphore,
-    /// This member has had no leader for longer than elections take.
+    /// Notified when this member has had no leader for longer than elections take.
     pub(crate) leader_lost: Notify,
-    /// The cluster works, but this member does not catch up.
+    /// Notified when the cluster works, but this member does not catch up.
     pub(crate) lagging: Notify,
     /// A permit for each large message that the JSON gateway translates.
     pub(crate) json_threads: Semaphore,

@@ -7,7 +7,7 @@ pub(crate) fn status(error: Error) -> Status {
     Status::new(Code::from_i32(error.code()), error.to_string())
 }
 
-/// `path` is that of gRPC or of JSON.
+/// Returns the status for a method that the server lacks. `path` is the call's gRPC or JSON path.
 pub(crate) fn unimplemented(path: &str) -> Status {
     let alternatives = [
         ("auth", "there are no users or roles; restrict access with --trusted-ca-file"),

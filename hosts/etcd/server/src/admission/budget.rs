@@ -1,4 +1,4 @@
-//! What one connection may hold in responses that it has not read. HTTP/2 buffers them without a limit.
+//! Limits the bytes of responses that one connection's client has not read yet. HTTP/2 buffers them without a limit.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -17,11 +17,11 @@ use crate::knobs::{self, MAX_TOTAL_UNSENT_BYTES, MAX_UNSENT_BYTES};
 use crate::status::refuse;
 
 pub(crate) struct Budget {
-    /// The bytes of its requests in flight, by class.
+    /// The bytes of this connection's requests in flight, by class.
     pub(crate) received: [AtomicUsize; CLASSES],
     unsent: AtomicUsize,
     total: Arc<AtomicUsize>,
-    /// Wraps around.
+    /// The bytes that the connection has written so far. The counter wraps around.
     written: AtomicUsize,
     reading_writes: Semaphore,
 }
@@ -48,13 +48,13 @@ impl Budget {
                 && self.total.load(Ordering::Relaxed) < MAX_TOTAL_UNSENT_BYTES.get()
     }
 
-    /// Only for a call that has changed nothing yet.
+    /// Refuses a call if the connection has no room. Use it only for a call that has changed nothing yet.
     pub(crate) fn check_room(&self) -> Result<(), Status> {
         let why = "this connection has too many unread responses; read them, and retry";
         if self.has_room() { Ok(()) } else { Err(refuse(Status::unavailable(why))) }
     }
 
-    /// Decides, before a write is proposed, that its response will be sent.
+    /// Checks for room before a write is proposed, because its response cannot be refused afterwards.
     pub(crate) async fn reserve(&self) -> Result<SemaphorePermit<'_>, Status> {
         let turn = self.reading_writes.acquire().await.expect("it is never closed");
         self.check_room().map(|()| turn)
@@ -71,7 +71,7 @@ impl Budget {
         TrackedBody(body, self)
     }
 
-    /// Returns the unsent bytes once the connection has stalled.
+    /// Waits until the connection has stalled, and returns its unsent bytes.
     pub(crate) async fn stalled(&self) -> usize {
         loop {
             let had_room = self.has_room();

@@ -3,12 +3,12 @@
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Class {
     Request,
-    /// Frees keys or leases.
+    /// A call that frees keys or leases.
     Release,
     KeepAlive,
-    /// Lasts as long as the client wants.
+    /// A call that lasts as long as the client wants, such as a watch or a lock.
     Waiting,
-    /// Works while the engine is stopped for a defragmentation, or may take long.
+    /// A call that works while the engine is stopped for a defragmentation, or that may take long.
     Admin,
 }
 

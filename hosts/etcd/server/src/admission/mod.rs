@@ -1,4 +1,4 @@
-//! Limits on calls in flight. Each class has its own, so that a flood of one kind refuses no other.
+//! Limits on calls in flight. Each class has its own limits, so that a flood of one class cannot crowd out another.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -15,7 +15,7 @@ pub(crate) mod class;
 
 pub(crate) struct Admission {
     pools: [Arc<Pool>; CLASSES],
-    /// Of all connections.
+    /// The unsent bytes of all connections.
     unsent_bytes: Arc<AtomicUsize>,
 }
 

@@ -21,7 +21,7 @@ use crate::url::Url;
 
 const MIN_QUOTA: u64 = 1 << 20;
 
-/// Adds what the operator should know to `warnings`.
+/// Builds the configuration from the flags. Adds what the operator should know to `warnings`.
 pub(super) fn configure(
     args: Args,
     platform: Arc<dyn Platform>,
@@ -137,7 +137,7 @@ fn tls_of(security: &Security) -> Option<Tls> {
     if let Security::Tls(tls) = security { Some(tls.clone()) } else { None }
 }
 
-/// `None` for 0.
+/// Parses `--auto-compaction-retention`. Returns `None` for 0, which turns it off.
 fn retention(mode: CompactionMode, text: &str) -> Result<Option<Retention>, String> {
     let retention = match (mode, text.parse::<u32>()) {
         (_, Ok(0)) => return Ok(None),
@@ -167,7 +167,7 @@ fn data_dir(
             "{shown} has etcd's data files, which cannot be read; use another --data-dir"
         )));
     }
-    // A store knows its members.
+    // An existing store knows its members, so only a new member needs --initial-cluster to join.
     let joins = args.initial_cluster_state == ClusterState::Existing;
     if joins && args.initial_cluster.is_empty() && !has_store {
         return Err(Failure::flags(format!(
@@ -267,7 +267,7 @@ fn members(args: &Args, warnings: &mut Vec<String>) -> Result<Vec<(String, Url)>
     Ok(members)
 }
 
-/// Of several, the one that peers most likely dial.
+/// Chooses the peer listener: of several URLs, the one that peers most likely dial.
 fn peer_listener<'a>(args: &'a Args, advertised: &'a Url, warnings: &mut Vec<String>) -> &'a Url {
     let rank = |url: &&Url| (*url != advertised, !url.is_wildcard(), url.is_loopback());
     let listen = args.listen_peer_urls.iter().min_by_key(rank).unwrap_or(advertised);

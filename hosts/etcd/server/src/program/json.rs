@@ -56,7 +56,8 @@ pub(super) async fn serve(
     let reader = service.clone();
     // Base64 takes four bytes for three.
     let limit = call.max_message_bytes() / 2 * 3;
-    // hyper notices that an HTTP/1 client has gone only after the end of its body, and a waiter must then leave.
+    // hyper notices that an HTTP/1 client has disconnected only after the end of its body, and a waiter must then leave
+    // its queue.
     let reads_to_end = method.class == Class::Waiting && !descriptor.is_client_streaming();
     let requests = objects(request.into_body(), limit, reads_to_end).and_then(move |text| {
         let input = input.clone();
@@ -72,7 +73,7 @@ pub(super) async fn serve(
             })
         })
         .boxed();
-    // Clients tell a failed call by the HTTP status, so that waits for the first message.
+    // Clients recognise a failed call by its HTTP status, so the status waits for the first message.
     let first = responses.try_next().await?.unwrap_or_default();
     if !is_stream {
         return Ok(response(StatusCode::OK, JSON, Body::new(Full::new(first))));
@@ -123,7 +124,7 @@ async fn translate(
     if bytes <= INLINE_JSON_BYTES.get() {
         return work();
     }
-    // In a task, because the stream of a client that does not read is not polled, and would keep its turn.
+    // Translate in a task, because the stream of a client that does not read is not polled, and would keep its permit.
     let (mut sender, translated) = tokio::sync::oneshot::channel();
     tokio::spawn(async move {
         tokio::select! {

@@ -64,7 +64,7 @@ impl Listeners {
         Ok(Self { all: listeners, clients })
     }
 
-    /// One for each connection of a client, in any protocol.
+    /// Returns the semaphore that has a permit for each client connection, in any protocol.
     pub(crate) fn client_permits(&self) -> Arc<Semaphore> {
         self.clients.clone()
     }
@@ -76,7 +76,8 @@ impl Listeners {
     }
 }
 
-/// Clients must not take the file descriptors that replication needs.
+/// Raises the limit on open files, and returns how many connections it allows. Clients must not take the file
+/// descriptors that replication needs.
 fn connection_limit(wanted: u32) -> usize {
     let files =
         rlimit::increase_nofile_limit(u64::from(wanted) + RESERVED_FILES).unwrap_or(u64::MAX);

@@ -42,7 +42,8 @@ fn open(output: &str) -> Result<LogQueue, String> {
     })
 }
 
-/// Thins out a warning that clients cause in a loop: the first 16 pass, and then every power of two.
+/// Rate-limits a warning that clients cause in a loop: the first 16 occurrences are logged, and then every power of
+/// two.
 pub(crate) struct Backoff(AtomicU64);
 
 impl Backoff {
@@ -57,8 +58,8 @@ impl Backoff {
     }
 }
 
-/// h2 resets a call whose `:authority` is not a host and port before any handler sees it. It has no setting for that,
-/// and tells only its debug log.
+/// Warns when h2 resets a call whose `:authority` is not a host and port. h2 does that before any handler sees the
+/// call, has no setting for it, and reports it only in its debug log.
 struct BadAuthority;
 
 impl<S: Subscriber> Layer<S> for BadAuthority {
@@ -69,7 +70,7 @@ impl<S: Subscriber> Layer<S> for BadAuthority {
             if cause.contains("malformed authority")
                 && let Some(resets) = RESETS.count()
             {
-                // In a task, because tracing does not support an event within an event.
+                // Log from a task, because tracing does not support an event within an event.
                 tokio::spawn(async move { warn!(cause, resets, "{REMEDY}") });
             }
         });

@@ -48,7 +48,7 @@ pub fn main() -> ExitCode {
     warnings.iter().for_each(|warning| warn!("{warning}"));
     certificates.check_authorities();
     let outcome = runtime.block_on(run(config, &certificates, logs.clone()));
-    // A commit may hang on the disk.
+    // Do not wait for blocking tasks, because a commit may hang on the disk.
     runtime.shutdown_background();
     let code = outcome.map_or_else(
         |Failure { code, message }| {

@@ -41,7 +41,7 @@ impl Machine for RealMachine {
         }
     }
 
-    // The text is written here, because `metrics` has no counter of fractions.
+    // The text is formatted here, because the counters of `metrics` cannot hold fractions.
     fn process_metrics(&self) -> String {
         let process = metrics_process::collector::collect();
         let whole = |value: Option<u64>| value.map(|value| value as f64);

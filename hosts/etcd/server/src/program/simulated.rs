@@ -19,7 +19,7 @@ impl Options {
         drop(Metrics::new());
     }
 
-    /// The program with these flags. The error is its last message.
+    /// Returns the options of the program with these flags. The error is the message with which the program would exit.
     pub fn from_flags(platform: Arc<dyn Platform>, flags: &str) -> Result<Self, String> {
         let words = ["lessor-server"].into_iter().chain(flags.split_whitespace());
         let args = Args::try_parse_from(words).map_err(|error| error.to_string())?;

@@ -33,7 +33,8 @@ pub(super) async fn save(
 
 struct Snapshot {
     file: Box<dyn StorageBackend>,
-    /// Removed with the snapshot. A simulated file system has no directories.
+    /// The file's directory, which is removed when the snapshot is dropped. `None` on a simulated file system, which
+    /// has no directories.
     _directory: Option<TempDir>,
     hash: digest::Context,
     sent: u64,

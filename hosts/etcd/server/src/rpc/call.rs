@@ -106,7 +106,7 @@ impl Call {
     async fn start(self, requests: Requests) -> Result<Responses, Status> {
         let Self { service, budget, method, requires_leader, permit, .. } = self;
         let gate = match method.class {
-            // Its lease must not wait for a defragmentation while other members could renew it.
+            // A renew must not wait for a defragmentation while other members could serve it.
             Class::KeepAlive if service.renew_deadlines.are_enforced() => {
                 return Err(status(Error::Stopped));
             }
@@ -129,7 +129,8 @@ impl Call {
             call.await?
         };
         if method.shape == Shape::Unary {
-            // From here on it counts for its connection alone, which may never take it.
+            // The call's permit is released here. The response counts only towards the budget of its connection, whose
+            // client may never read it.
             let response = responses.try_next().await?.unwrap_or_default();
             let charge = budget.charge(response.len());
             return Ok(stream::iter([(response, charge)])
@@ -145,7 +146,7 @@ impl Call {
     }
 }
 
-/// Fails a call, or ends its responses with the error, if that comes before their own end.
+/// Fails the call, or ends its responses with an error, if `failed` completes before they end.
 async fn or_fail(
     call: impl Future<Output = Result<Responses, Status>>,
     failed: impl Future<Output = Status> + Send + 'static,

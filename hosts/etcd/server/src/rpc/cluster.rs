@@ -18,11 +18,12 @@ use crate::status::status;
 use crate::url::Url;
 
 const RETRY_DELAY: Duration = Duration::from_millis(50);
-/// For asking whether a new member runs already.
+/// The timeout for asking a new member whether it is already running.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Context {
-    /// The roster says who the members are, and the key space has what those that have run say of themselves.
+    /// Lists the members. The roster says who they are, and the key space has the names and URLs that they have
+    /// published.
     pub(super) async fn member_list(
         &self,
         request: MemberListRequest,
@@ -173,7 +174,8 @@ impl Context {
     pub(super) fn admin(&self, roster: &Roster, member: MemberId) -> Option<Admin> {
         let config = &self.service.config;
         let raft = &self.service.config.raft;
-        // Behind NAT a member may not reach its own advertised address, but only that is in its certificate.
+        // Behind NAT a member may not reach its own advertised address, so it uses its listen address. With TLS it
+        // cannot, because only the advertised address is in its certificate.
         let own = raft.listen.as_ref().filter(|_| member == raft.member && !config.has_peer_tls);
         let address = own.or(roster.get(member)?.address.as_ref()).or(raft.members.get(&member))?;
         Some(config.admin(member, address))

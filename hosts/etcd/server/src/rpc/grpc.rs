@@ -44,7 +44,7 @@ impl StreamingService<Bytes> for Call {
 
     fn call(&mut self, request: tonic::Request<Streaming<Bytes>>) -> Self::Future {
         let limit = self.max_message_bytes();
-        // Clients take `OutOfRange` for a revision error.
+        // Clients would mistake tonic's `OutOfRange` for a revision error.
         let translate = move |status: Status| {
             if status.code() == Code::OutOfRange { too_large(limit) } else { status }
         };
@@ -57,7 +57,7 @@ impl StreamingService<Bytes> for Call {
 struct Opaque;
 
 impl Opaque {
-    /// Most messages are small, and each call allocates its buffers.
+    /// Returns small buffer sizes, because most messages are small and each call allocates its own buffers.
     fn buffers() -> BufferSettings {
         BufferSettings::new(256, 32 << 10)
     }

@@ -16,7 +16,7 @@ use crate::service::Service;
 pub(crate) struct Method {
     /// `/<package>.<service>/<method>`
     pub(crate) path: &'static str,
-    /// Below `/v3/`.
+    /// The method's paths in the JSON gateway, below `/v3/`.
     pub(crate) json_paths: &'static [&'static str],
     pub(crate) class: Class,
     pub(crate) shape: Shape,
@@ -43,13 +43,13 @@ pub(crate) struct Context {
     pub(crate) budget: Arc<Budget>,
 }
 
-/// Ends the responses with an error, if that comes before their own end.
+/// Ends the responses with an error, if `failed` completes before they end.
 pub(crate) fn until(
     responses: Responses,
     failed: impl Future<Output = Status> + Send + 'static,
 ) -> Responses {
     let responses = responses.map(Some).chain(stream::iter([None]));
-    // They take turns, so the response of a unary call comes first, and a busy stream still ends.
+    // `select` polls both in turn, so the response of a unary call comes first, and a busy stream still ends.
     stream::select(responses, failed.map(|status| Some(Err(status))).into_stream())
         .scan((), |(), response| ready(response))
         .boxed()

@@ -76,7 +76,7 @@ impl Context {
         Ok(DefragmentResponse { header: self.service.engine().node.header() })
     }
 
-    /// A verified backup, and then its SHA-256, which etcd's client requires.
+    /// Streams a verified backup, and then its SHA-256, which etcd's client requires.
     pub(super) async fn snapshot(
         &self,
         _: SnapshotRequest,
@@ -112,7 +112,7 @@ impl Context {
         })
     }
 
-    /// On this error, a client with credentials goes on without them.
+    /// Always fails, with the error after which a client with credentials continues without them.
     pub(super) async fn authenticate(
         &self,
         _: AuthenticateRequest,

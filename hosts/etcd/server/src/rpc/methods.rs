@@ -20,7 +20,7 @@ use crate::admission::class::Class::{self, Admin, KeepAlive, Release, Request, W
 use crate::knobs;
 use crate::status::status;
 
-/// For the message of a call that has only one.
+/// The timeout for receiving the request of a call that has only one.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A method of the node that changes nothing, so that its response can still be refused.
@@ -64,7 +64,7 @@ macro_rules! write {
     };
 }
 
-/// A method of the node that waits for its turn.
+/// A method of the node that waits in a queue: a lock or a campaign.
 macro_rules! wait {
     ($method:ident) => {
         |context, requests| {
@@ -168,7 +168,7 @@ fn txn(context: Context, requests: Requests) -> Running {
     .boxed()
 }
 
-/// At its top level, in either branch.
+/// Whether a top-level operation of the transaction, in either branch, satisfies `is_wanted`.
 fn has_operation(txn: &TxnRequest, is_wanted: fn(&Operation) -> bool) -> bool {
     txn.success.iter().chain(&txn.failure).filter_map(|it| it.request.as_ref()).any(is_wanted)
 }
@@ -208,7 +208,7 @@ fn keep_alive(context: Context, requests: Requests) -> Running {
     ready(Ok(pipeline(requests, renew))).boxed()
 }
 
-/// Responses come in any order, so that no lease waits for another. Each has its ID.
+/// Runs renews concurrently. Responses come in any order, so that no lease waits for another; each has its lease's ID.
 fn pipeline<T: Message, F: Future<Output = Result<T, Status>> + Send + 'static>(
     requests: Requests,
     renew: impl FnMut(Bytes) -> F + Send + 'static,

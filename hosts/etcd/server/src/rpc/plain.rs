@@ -29,7 +29,7 @@ pub(crate) fn failure(status: &Status) -> Response<Body> {
     respond(http_status(status.code()), &describe(status))
 }
 
-/// Different versions of etcd put the text into different fields.
+/// Returns the JSON body of an error. The text is in two fields, because versions of etcd differ in which they use.
 pub(crate) fn describe(status: &Status) -> Value {
     json!({ "error": status.message(), "code": status.code() as i32, "message": status.message() })
 }

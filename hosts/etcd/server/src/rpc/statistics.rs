@@ -19,7 +19,7 @@ const SENT: &str = "etcd_network_client_grpc_sent_bytes_total";
 const PENDING: &str = "etcd_server_proposals_pending";
 const FAILED: &str = "etcd_server_proposals_failed_total";
 
-/// Counts a call when it is dropped: as cancelled, unless it has ended.
+/// Counts a call when it is dropped. A call that has not ended by then counts as cancelled.
 pub(super) struct Observed {
     method: &'static Method,
     statistics: Statistics,
@@ -31,7 +31,7 @@ pub(super) struct Observed {
 struct Proposal<'a>(&'a Statistics);
 
 impl Statistics {
-    /// Queries for rates and differences need the series before the first call.
+    /// Registers the series up front, because queries for rates and differences need them before the first call.
     pub(crate) fn register(recorder: &Arc<dyn Recorder + Send + Sync>) -> Self {
         let of_method = |method| MethodSeries {
             started: counter!(STARTED, &labels(method)),
@@ -151,7 +151,7 @@ fn labels(method: &Method) -> [(&'static str, &'static str); 3] {
     [("grpc_service", service), ("grpc_method", name), ("grpc_type", shape)]
 }
 
-/// By number, as Go spells them.
+/// The names of gRPC's status codes, indexed by number and spelled as in Go.
 const CODES: [&str; 17] = [
     "OK",
     "Canceled",

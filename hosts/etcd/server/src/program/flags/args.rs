@@ -221,7 +221,7 @@ pub(super) fn is_duration(argument: &Arg) -> bool {
     argument.get_value_names().is_some_and(|names| names == ["TIME"])
 }
 
-/// In a file, a duration is one too.
+/// Whether the argument takes a number. In a configuration file, a duration can be a number too.
 pub(super) fn is_number(argument: &Arg) -> bool {
     let names = argument.get_value_names().unwrap_or_default();
     names.iter().any(|name| ["BYTES", "MS", "N", "TIME"].contains(&name.as_str()))

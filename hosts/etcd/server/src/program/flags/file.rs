@@ -27,7 +27,8 @@ pub(super) fn read(
     }
 }
 
-/// etcd sorts the keys and then matches them in any case, so of two spellings the lower case wins.
+/// Converts the file's entries to settings. etcd sorts the keys and then matches them case-insensitively, so of two
+/// spellings the lower-case one wins.
 fn to_settings(
     command: &Command,
     entries: &Mapping,
@@ -69,7 +70,7 @@ fn to_settings(
             _ => add(name, key.clone(), value)?,
         }
     }
-    // Last, because etcd reads TLS settings nowhere else.
+    // The sections are applied last, so that they win: etcd reads TLS settings nowhere else.
     for (side, key, section) in sections {
         for (name, inner, value) in with_values(section) {
             let name = match (&*side, name.starts_with("allowed-")) {
@@ -89,7 +90,7 @@ fn with_values(entries: &Mapping) -> impl Iterator<Item = (String, &String, &Val
     entries.map(|(key, value)| (key.to_lowercase(), key, value))
 }
 
-/// A value as its flag takes it. The flag decides its type, so that `name: no` is a name.
+/// Converts a value to the text that its flag takes. The flag decides the type, so that `name: no` is a name.
 fn to_text(name: &str, argument: Option<&Arg>, value: &Value) -> Result<String, &'static str> {
     let is_boolean = argument.map(args::is_boolean).or_else(|| unused::is_boolean(name));
     let text = match value {
@@ -101,7 +102,7 @@ fn to_text(name: &str, argument: Option<&Arg>, value: &Value) -> Result<String, 
         Value::Sequence(_) | Value::Mapping(_) if argument.is_some() => {
             return Err("has nested values; check the indentation below it");
         }
-        // It is only reported.
+        // No flag takes this setting, so it is only reported and its value does not matter.
         Value::Sequence(_) | Value::Mapping(_) => "…".to_owned(),
     };
     // Go reads a duration in a file as nanoseconds.
@@ -109,7 +110,7 @@ fn to_text(name: &str, argument: Option<&Arg>, value: &Value) -> Result<String, 
     Ok(if is_nanoseconds { text + "ns" } else { text })
 }
 
-/// Those of YAML 1.1.
+/// Translates the boolean spellings of YAML 1.1, such as `yes` and `off`.
 fn boolean(text: &str) -> &str {
     match &*text.to_lowercase() {
         "y" | "yes" | "on" => "true",
@@ -118,7 +119,7 @@ fn boolean(text: &str) -> &str {
     }
 }
 
-/// YAML 1.1 has underscores, binary numbers, and octal ones that begin with 0.
+/// Converts a YAML 1.1 number to decimal. It may have underscores, be binary, or be octal with a leading 0.
 fn number(text: &str) -> String {
     let text = text.replace('_', "");
     let parse = |prefix, radix| u64::from_str_radix(text.strip_prefix(prefix)?, radix).ok();

@@ -16,16 +16,17 @@ mod unused;
 mod values;
 mod yaml;
 
-/// By the name of their flag.
+/// The settings, keyed by the name of their flag.
 type Settings = BTreeMap<String, Setting>;
 
 struct Setting {
-    /// As the user has written it.
+    /// The setting's name as the user wrote it, for messages.
     shown: String,
     value: OsString,
 }
 
-/// Adds what the operator should know to `warnings`. Exits for `--help` and for an invalid value.
+/// Parses the settings, and adds what the operator should know to `warnings`. Exits for `--help` and for an invalid
+/// value.
 pub(crate) fn parse(warnings: &mut Vec<String>) -> Result<Args, String> {
     let command = Args::command().mut_args(|argument| {
         let variable = argument.get_env().and_then(std::env::var_os);
@@ -69,8 +70,8 @@ pub(crate) fn parse(warnings: &mut Vec<String>) -> Result<Args, String> {
     Ok(args)
 }
 
-/// Go takes one dash or two, and a boolean's value only after `=`. What is no known flag is returned too, for clap to
-/// explain.
+/// Parses flags as Go does: with one dash or two, and with a boolean's value only after `=`. Words that are not known
+/// flags are returned too, for clap to explain.
 fn from_arguments(
     command: &Command,
     mut words: impl Iterator<Item = OsString>,
@@ -100,7 +101,7 @@ fn from_arguments(
     (settings, rest)
 }
 
-/// A flag overrides its variable. As in etcd, an empty variable is not set.
+/// Adds the `ETCD_*` variables to `settings`. A flag overrides its variable. As in etcd, an empty variable is unset.
 fn add_variables(
     command: &Command,
     settings: &mut Settings,
@@ -143,7 +144,8 @@ fn is_list(argument: &Arg) -> bool {
     argument.get_value_delimiter().is_some()
 }
 
-/// An empty value stands for the default, except as a name or token, and a list may have empty places.
+/// Formats a setting as a flag for clap. An empty value stands for the default, except as a name or token. Empty and
+/// repeated items of a list are dropped.
 fn to_flag(argument: &Arg, mut value: OsString) -> Option<OsString> {
     let long = argument.get_long()?;
     if is_list(argument) {

@@ -1,9 +1,9 @@
 //! The flags of etcd that have no meaning here: all of 3.5, and those of 3.4 and 3.6 that deployments still pass.
 
 pub(super) enum Treatment {
-    /// It tunes etcd's internals, or asks for no more than this server does.
+    /// The flag tunes etcd's internals, or asks for no more than this server does.
     Ignore,
-    /// With the reason, or the alternative.
+    /// The flag is refused, with this reason or alternative.
     Refuse(&'static str),
 }
 
@@ -15,7 +15,7 @@ const IGNORED_VALUES: &str = "auth-token-ttl backend-batch-interval backend-batc
     max-snapshots max-wals metrics proxy-dial-timeout proxy-failure-wait proxy-read-timeout proxy-refresh-interval \
     proxy-write-timeout raft-read-timeout raft-write-timeout self-signed-cert-validity snapshot-count \
     v2-deprecation wal-dir warning-unary-request-duration";
-/// With or without `experimental-` before them.
+/// These flags, and those of the next list, are accepted with or without the prefix `experimental-`.
 const EXPERIMENTAL_BOOLEANS: &str = "compact-hash-check-enabled enable-distributed-tracing enable-lease-checkpoint \
     enable-lease-checkpoint-persist initial-corrupt-check memory-mlock peer-skip-client-san-verification \
     stop-grpc-service-on-defrag txn-mode-write-with-shared-buffer";
@@ -33,7 +33,7 @@ const ONE_CERTIFICATE: &str =
     "--peer-cert-file serves for both directions; give it serverAuth and clientAuth";
 const NO_DISCOVERY: &str = "there is no discovery; list the members in --initial-cluster";
 
-/// The name, the value that asks for nothing, and why others are refused.
+/// The refused flags: each has its name, its harmless value, and the reason why other values are refused.
 const REFUSED: &[(&str, &str, &str)] = &[
     ("auth-token", "simple", NO_USERS),
     ("auto-tls", "false", OWN_CERTIFICATES),
@@ -48,11 +48,11 @@ const REFUSED: &[(&str, &str, &str)] = &[
     ("peer-client-key-file", "", ONE_CERTIFICATE),
     ("peer-crl-file", "", NO_REVOCATION),
     ("proxy", "off", "there is no proxy mode; every member forwards to the leader"),
-    // Not of etcd, but of a popular image, where it turns on authentication.
+    // This setting is not etcd's own. A popular container image uses it to turn on authentication.
     ("root-password", "", NO_USERS),
 ];
 
-/// `None` if it is none of these flags.
+/// Returns whether an unused flag is a boolean, or `None` if `name` is not one of these flags.
 pub(super) fn is_boolean(name: &str) -> Option<bool> {
     let has = |list: &str, name| list.split_whitespace().any(|it| it == name);
     let graduated = name.strip_prefix("experimental-").unwrap_or(name);

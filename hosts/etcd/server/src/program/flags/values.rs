@@ -24,7 +24,7 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
         .map_err(|error| format!("{error}; expected a time such as 500ms, 1.5s or 1h30m"))
 }
 
-/// Decimal or with `0x`, and with any underscores.
+/// Returns a parser for a number in `range`: decimal or hexadecimal with `0x`, and with any underscores.
 pub(super) fn number<T: TryFrom<u64>>(
     range: RangeInclusive<u64>,
 ) -> impl Fn(&str) -> Result<T, String> + Clone {
@@ -39,7 +39,7 @@ pub(super) fn number<T: TryFrom<u64>>(
     }
 }
 
-/// As in etcd, a negative one is no limit.
+/// Parses a quota. As in etcd, a negative one means no limit.
 pub(super) fn quota(text: &str) -> Result<u64, String> {
     const UNLIMITED: u64 = 1 << 62;
     if text.parse::<i64>().is_ok_and(i64::is_negative) {

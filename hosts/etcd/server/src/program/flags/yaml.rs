@@ -11,7 +11,7 @@ use yaml_rust2::scanner::{Marker, ScanError, TScalarStyle};
 #[derive(Clone)]
 pub(super) enum Value {
     Null,
-    /// Unquoted, so it may be a number or a boolean.
+    /// An unquoted scalar, which may be a number or a boolean.
     Plain(String),
     Quoted(String),
     Sequence(Rc<[Value]>),
@@ -21,13 +21,13 @@ pub(super) enum Value {
 pub(super) type Mapping = BTreeMap<String, Value>;
 
 impl Value {
-    /// Those of a sequence, or else the value itself.
+    /// Returns the items of a sequence, or else the value itself.
     pub(super) fn items(&self) -> &[Self] {
         if let Self::Sequence(items) = self { items } else { std::slice::from_ref(self) }
     }
 }
 
-/// Returns the first document, and warns of what does not count.
+/// Returns the first document, and warns of later documents and overridden keys, which are ignored.
 pub(super) fn load(text: &str, warnings: &mut Vec<String>) -> Result<Value, ScanError> {
     let mut loader =
         Loader { parser: Parser::new_from_str(text), anchors: BTreeMap::new(), warnings };
@@ -47,7 +47,7 @@ struct Loader<'a> {
 }
 
 impl Loader<'_> {
-    /// `None` at the end of a collection, or of the text.
+    /// Returns the next value, or `None` at the end of a collection or of the text.
     fn next(&mut self) -> Result<Option<(Value, Marker)>, ScanError> {
         let (event, at) = self.parser.next_token()?;
         let (value, anchor) = match event {
@@ -87,7 +87,7 @@ impl Loader<'_> {
         Ok(Some((value, at)))
     }
 
-    /// The later value of a key wins. Against YAML's specification, that holds for a merged one too.
+    /// Reads a mapping. The later value of a key wins; contrary to YAML's specification, so does a later merged value.
     fn mapping(&mut self) -> Result<Mapping, ScanError> {
         let mut mapping = Mapping::new();
         let mut written = BTreeSet::new();

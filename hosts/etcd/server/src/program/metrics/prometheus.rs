@@ -9,7 +9,7 @@ use super::recorder::{GRANTED, LEASES, Metrics};
 use crate::admission::class::Class;
 use crate::service::{ETCD_VERSION, Service};
 
-/// Ours, etcd's, and the label that etcd has for `peer`.
+/// Each entry has our metric's name, etcd's name for it, and etcd's name for the label `peer`.
 const ALIASES: &[(&str, &str, &str)] = &[
     ("lessor_backend_flush_duration_seconds", "etcd_disk_backend_commit_duration_seconds", ""),
     ("lessor_is_primary", "etcd_server_is_leader", ""),
@@ -48,7 +48,8 @@ fn set_gauges(service: &Service, node: &Node, sizes: Option<(Usage, u64)>) {
         gauge!("lessor_server_keys").set(usage.keys as f64);
         gauge!("lessor_server_used_bytes").set(usage.bytes as f64);
         gauge!("lessor_server_compacted_revision").set(usage.compacted as f64);
-        // etcd's alerts compare it with the quota, which here counts memory. It must reach the quota as writes are refused.
+        // etcd's alerts compare this gauge with the quota, which here counts memory. The gauge must reach the quota
+        // when writes are refused.
         let needed = if usage.is_full { service.config.node.quota } else { usage.needed_quota };
         gauge!("etcd_mvcc_db_total_size_in_bytes")
             .set(needed.max(usage.bytes).max(file_bytes) as f64);

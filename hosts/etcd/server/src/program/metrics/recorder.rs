@@ -25,7 +25,7 @@ impl Metrics {
         Self { handle: recorder.handle(), recorder: WithoutHiddenLease(recorder).into() }
     }
 
-    /// Also collects what the rest of the process records, such as the engine.
+    /// Installs the recorder globally, so that it also collects what the engine and the rest of the process record.
     pub(crate) fn install(self) -> Result<Self, String> {
         metrics::set_global_recorder(self.recorder.clone())
             .map_err(|error| format!("cannot record metrics: {error}"))?;
@@ -57,8 +57,8 @@ fn recorder() -> PrometheusRecorder {
     builder.expect("there are buckets").build_recorder()
 }
 
-/// The engine counts the lease that serves read indexes. So its two counts of leases are taken from the key space
-/// instead, and the longest TTL is left out.
+/// A recorder that hides the lease for read indexes, which the engine counts. The engine's two counts of leases are
+/// taken from the key space instead, and the maximum TTL is left out of the histogram.
 struct WithoutHiddenLease(PrometheusRecorder);
 
 struct Ttls(Histogram);

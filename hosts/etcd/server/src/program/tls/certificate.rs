@@ -23,13 +23,13 @@ impl Certificate {
     pub(crate) fn parse(der: &[u8]) -> Option<Self> {
         let [signed, _algorithm, signature] = sequence(der)?.try_into().ok()?;
         let mut fields = sequence(&signed)?.into_iter().skip_while(|field| field[0] == VERSION);
-        // After the serial number, the algorithm, the issuer and the validity.
+        // The subject follows the serial number, the algorithm, the issuer and the validity.
         let subject = fields.nth(4)?;
         let key = bits(sequence(&fields.next()?)?.get(1)?)?;
         Some(Self { signed, signature: bits(&signature)?, subject, key })
     }
 
-    /// As in Go, the last of several.
+    /// Returns the subject's common name. If there are several, the last one counts, as in Go.
     pub(crate) fn common_name(&self) -> Option<String> {
         let mut name = None;
         for set in sequence(&self.subject)? {
@@ -43,7 +43,7 @@ impl Certificate {
         String::from_utf8(name?.value().to_vec()).ok()
     }
 
-    /// Whether it has the key of `authority`, or is signed with it.
+    /// Whether this certificate has the key of `authority`, or is signed with that key.
     pub(crate) fn derives_from(&self, authority: &Self) -> bool {
         let mut algorithms = provider().signature_verification_algorithms.all.iter();
         self.key == authority.key

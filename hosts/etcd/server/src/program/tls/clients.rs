@@ -14,7 +14,7 @@ use crate::lock;
 use crate::program::flags::{Args, TlsVersion};
 
 pub(crate) struct ClientTls {
-    /// Has the versions and cipher suites.
+    /// A builder with the TLS versions and cipher suites already set.
     builder: Builder,
     current: Mutex<(Files, TlsAcceptor)>,
 }
@@ -25,7 +25,7 @@ type Builder = ConfigBuilder<ServerConfig, WantsVerifier>;
 struct Files {
     certificate: PemFile,
     key: PemFile,
-    /// With them, a client needs a certificate that one has signed.
+    /// The trusted authorities. If they are set, a client needs a certificate that one of them has signed.
     authorities: Option<PemFile>,
 }
 
@@ -51,7 +51,7 @@ impl ClientTls {
         Some([files.authorities.clone()?, files.certificate.clone()])
     }
 
-    /// As [`lessor_raft::Tls::reload`].
+    /// Reloads the files, and returns whether they have changed, like [`lessor_raft::Tls::reload`].
     pub(crate) fn reload(&self) -> Result<bool, TlsError> {
         let old = lock(&self.current).0.clone();
         let authorities = old.authorities.as_ref().map(PemFile::reread).transpose()?;

@@ -13,10 +13,10 @@ pub(super) mod reload;
 
 #[derive(Clone)]
 pub(super) struct Certificates {
-    /// For etcd's clients, and for monitoring.
+    /// The TLS settings for etcd's clients, and for monitoring.
     pub(super) clients: Option<Arc<ClientTls>>,
     pub(super) peers: Option<Tls>,
-    /// For lessor's own clients.
+    /// The TLS settings for native clients.
     pub(super) native: Option<Tls>,
     /// Whether a peer's certificate needs an allowed name.
     pub(super) restricts_peers: bool,

@@ -75,7 +75,8 @@ pub(crate) fn check_authorities(peers: &Tls, clients: &ClientTls) {
     }
 }
 
-/// Each side has its authorities and its own chain, which may hold the intermediates between the two.
+/// Whether the peers' authorities trust an authority of the clients. Each argument has a side's authorities and its own
+/// chain, which may hold the intermediates between the two.
 fn is_trusted_by(
     [clients, client_chain]: &[PemFile; 2],
     [peers, peer_chain]: &[PemFile; 2],
