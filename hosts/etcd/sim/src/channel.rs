@@ -17,7 +17,7 @@ use tower::{BoxError, Service, ServiceExt as _, service_fn};
 
 use crate::Client;
 
-/// A channel for any tonic client. Like tonic's balanced one, it sends each call to a random member, also to one that
+/// A channel for any tonic client. Like tonic's balanced channel, it sends each call to a random member, even one that
 /// is down, and reconnects at the next call.
 #[derive(Clone)]
 pub struct Channel {

@@ -13,7 +13,7 @@ use crate::channel::{Channel, Updater};
 ///
 /// # Errors
 ///
-/// As that function. It connects lazily, so it fails only if the options name a user.
+/// Fails as `etcd_client::Client::connect` does. It connects lazily, so it fails only if the options name a user.
 ///
 /// # Panics
 ///

@@ -21,7 +21,7 @@ use prost::Message;
 #[derive(Default)]
 pub(crate) struct Subject {
     pub(crate) text: String,
-    /// Of a lock or an election.
+    /// The name of the lock or election, for a `Lock` or `Campaign` request.
     pub(crate) name: Vec<u8>,
     pub(crate) may_write: bool,
 }
@@ -31,7 +31,7 @@ pub fn call(method: &str, message: &impl Message) -> String {
     format!("{method} {}", request(method, &message.encode_to_vec()).text)
 }
 
-/// Messages whose first fields are the same share a decoder.
+/// Describes an encoded request. Messages whose first fields are the same share a decoder.
 pub(crate) fn request(method: &str, message: &[u8]) -> Subject {
     let mut name = Vec::new();
     let (text, may_write) = match method {
@@ -60,7 +60,7 @@ pub(crate) fn request(method: &str, message: &[u8]) -> Subject {
     Subject { text, name, may_write }
 }
 
-/// Also returns the revision with which it grants a lock or a leadership.
+/// Describes an encoded response. If it grants a lock or a leadership, this also returns the revision of that grant.
 pub(crate) fn response(method: &str, message: &[u8]) -> (String, Option<i64>) {
     // Every response begins with its header.
     let header: ResponseHeader = decode::<LeaseRevokeResponse>(message).header.unwrap_or_default();
@@ -101,7 +101,7 @@ pub(crate) fn decode<T: Message + Default>(message: &[u8]) -> T {
     T::decode(message).unwrap_or_default()
 }
 
-/// The middle of a long key is left out, since keys often differ only at their end.
+/// Formats a key. The middle of a long key is left out, since keys often differ only at their end.
 pub(crate) fn key(key: &[u8]) -> String {
     const START: usize = 20;
     const END: usize = 40;
@@ -127,7 +127,7 @@ fn with_lease(lease: i64) -> String {
     if lease == 0 { String::new() } else { format!(" with lease {lease}") }
 }
 
-/// Up to three, and how many more there are.
+/// Lists up to three items, and says how many more there are.
 fn list(all: impl ExactSizeIterator<Item = String>, empty: &str) -> String {
     let count = all.len();
     let shown = Vec::from_iter(all.take(3)).join(", ");
@@ -192,7 +192,7 @@ fn watch(request: &WatchRequest) -> String {
     format!("{} from {from}", keys(&create.key, &create.range_end))
 }
 
-/// The events of one revision.
+/// Describes the events of one revision.
 pub(crate) fn write(events: &[Event]) -> String {
     let change = |event: &Event| {
         let KeyValue { key: changed, lease, .. } = event.kv.clone().unwrap_or_default();

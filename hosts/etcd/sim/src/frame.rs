@@ -25,7 +25,7 @@ pub(crate) struct Frame {
     pub(crate) kind: u8,
     flags: u8,
     pub(crate) stream: u32,
-    /// With the header.
+    /// The whole frame, including its header.
     pub(crate) bytes: Bytes,
 }
 
@@ -47,7 +47,7 @@ impl Frame {
         self.flags & flag != 0
     }
 
-    /// Without padding and priority. It is empty if the frame is malformed.
+    /// Returns the payload without padding and priority. It is empty if the frame is malformed.
     pub(crate) fn payload(&self) -> &[u8] {
         let payload = &self.bytes[HEADER_BYTES..];
         let is_padded = matches!(self.kind, DATA | HEADERS) && self.has(PADDED);

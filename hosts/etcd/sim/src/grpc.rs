@@ -63,7 +63,7 @@ impl Server {
         Self { handler, metadata }
     }
 
-    /// For the later steps of a call, which do not require a leader.
+    /// Returns a copy without the client's metadata, for the later steps of a call, which do not require a leader.
     pub(crate) fn without_metadata(&self) -> Self {
         Self { handler: self.handler.clone(), metadata: MetadataMap::new() }
     }

@@ -33,7 +33,7 @@ async fn run(seat: ServerSeat, machine: Machine, replica: Replica) {
         loop {
             compact.notified().await;
             let revision = operator.header().unwrap_or_default().revision;
-            // Another member may have been first, or there is no leader.
+            // Another member may have compacted first, or there may be no leader.
             let _ = operator.compact(CompactionRequest { revision, ..Default::default() }).await;
         }
     });

@@ -13,10 +13,10 @@ use tonic::{Status, Streaming};
 use super::Connection;
 use crate::grpc::{Server, serve_stream};
 
-/// How long etcd tries to confirm that it leads.
+/// How long etcd's leader tries to confirm its leadership.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(7);
 
-/// As in etcd, the renews of a stream wait for each other.
+/// Serves a keep-alive stream. As in etcd, its renews run one at a time.
 pub(super) async fn serve(
     connection: Connection,
     server: Server,
@@ -26,7 +26,8 @@ pub(super) async fn serve(
         let connection = connection.clone();
         let server = server.clone();
         async move {
-            // Each renew is a call of its own. This idle stream fails when the client's would, as without a leader.
+            // Each renew is a call of its own. This idle stream fails whenever the client's stream would, for example
+            // without a leader.
             let idle = server
                 .stream("Lease/LeaseKeepAlive", stream::pending::<LeaseKeepAliveRequest>())
                 .await?;

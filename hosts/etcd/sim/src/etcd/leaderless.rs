@@ -1,4 +1,5 @@
-//! A call that has waited for a leader in vain. etcd says "no leader" only of leases, and to a call that requires one.
+//! How etcd fails a call that has timed out waiting for a leader. It reports "no leader" only for keep-alives and lease
+//! lookups, and to a call that requires a leader.
 
 use std::future::ready;
 
@@ -18,7 +19,7 @@ use crate::grpc::{method_name, take_message};
 
 type Responding = BoxFuture<'static, Response<Body>>;
 
-/// `serve` gives the server's own response.
+/// Translates the "no leader" error of a call into etcd's. `serve` gives the server's own response.
 pub(super) fn serve(
     connection: Connection,
     request: Request<Body>,

@@ -41,12 +41,12 @@ pub(crate) const BEHAVIOURS: [Behaviour; 7] = [
     Behaviour { name: WATCH_HEADERS, occurrence: Occurrence::Transient },
 ];
 
-/// One life of a member.
+/// The state of the etcd imitation at one member, from its start until it stops or crashes.
 pub(crate) struct Etcd {
     machine: Machine,
     node: Node,
     new_leader: Notify,
-    /// Whether it leads, or did so when its disk began to hang. etcd's leader cannot step down then.
+    /// Whether the member leads, or did so when its disk began to hang. etcd's leader cannot step down during a hang.
     believes_it_leads: AtomicBool,
 }
 

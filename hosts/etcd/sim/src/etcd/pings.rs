@@ -11,18 +11,18 @@ use tokio::time::Instant;
 use super::Connection;
 use crate::frame::{ACK, DATA, END_STREAM, Frame, GOAWAY, HEADERS, PING, PREFACE, RST_STREAM};
 
-/// `--grpc-keepalive-min-time`
+/// The default of etcd's `--grpc-keepalive-min-time`.
 const MIN_INTERVAL: Duration = Duration::from_secs(5);
 const MIN_INTERVAL_WITHOUT_STREAM: Duration = Duration::from_secs(2 * 3_600);
 const MAX_STRIKES: u32 = 2;
 
 const ENHANCE_YOUR_CALM: u32 = 11;
 
-/// Returns the stream for the server.
+/// Relays a client's connection, and enforces the ping policy on it. Returns the stream for the server.
 pub(super) fn police(client: DuplexStream, connection: Connection) -> DuplexStream {
     let (near, server) = tokio::io::duplex(64 << 10);
     tokio::spawn(async move {
-        // An error closes both.
+        // An I/O error closes both streams.
         if let Ok(Verdict::TooManyPings) = relay(client, near).await {
             connection.note(
                 "pings more often than every 5 s, or without a stream, get GOAWAY `too_many_pings`",
@@ -43,7 +43,7 @@ struct Policy {
     last_stream: u32,
     last_ping: Option<Instant>,
     strikes: u32,
-    /// Since the last ping.
+    /// Whether the server has sent headers or data since the last ping.
     has_responded: bool,
 }
 

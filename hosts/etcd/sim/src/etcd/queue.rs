@@ -26,7 +26,7 @@ use tonic::body::Body;
 use super::Connection;
 use crate::grpc::{Server, serve_unary};
 
-/// In seconds, for a call without a lease.
+/// The TTL, in seconds, of the lease that is granted for a call without one.
 const SESSION_TTL: i64 = 60;
 
 pub(super) async fn lock(
@@ -79,7 +79,7 @@ pub(super) async fn campaign(
             waited.inspect_err(|_| {
                 waiter.connection.note("a Campaign that fails leaves its key in the queue");
             })?;
-            // etcd does not look, so only the report depends on this.
+            // etcd does not check that the key still exists, so only the report depends on this read.
             if waiter.is_key_gone_here().await {
                 waiter.connection.note("a Campaign wins although its key is gone");
             }
@@ -93,7 +93,7 @@ struct Waiter {
     connection: Connection,
     server: Server,
     place: LeaderKey,
-    /// Sent when the waiter is dropped.
+    /// The transaction that is sent when the waiter is dropped.
     clean_up: Option<TxnRequest>,
 }
 
@@ -106,7 +106,7 @@ struct Enqueued {
 }
 
 impl Waiter {
-    /// Writes the key unless it exists. Only this step requires a leader, if the call does.
+    /// Writes the key unless it exists. If the call requires a leader, that applies only to this step.
     async fn enqueue(
         connection: Connection,
         server: Server,
@@ -184,7 +184,7 @@ impl Waiter {
         RangeRequest { key: self.place.key.clone(), ..Default::default() }
     }
 
-    /// Reads the oldest or the newest key.
+    /// Returns a request for the oldest or the newest key of the queue.
     fn queue(&self, order: SortOrder) -> RangeRequest {
         let name = &self.place.name;
         RangeRequest {
@@ -206,7 +206,7 @@ impl Waiter {
         RequestDeleteRange(DeleteRangeRequest { key: self.place.key.clone(), ..Default::default() })
     }
 
-    /// With the revision 0, if the key does not exist.
+    /// Returns a transaction that runs `request` if the key was created at `revision`. With 0, the key must not exist.
     fn if_created(&self, revision: i64, request: request_op::Request) -> TxnRequest {
         let compare = Compare {
             key: self.place.key.clone(),

@@ -16,7 +16,7 @@ use tonic::body::Body;
 use super::{Connection, WATCH_HEADERS};
 use crate::grpc::{encode_message, take_message};
 
-/// etcd needs a backlog of a thousand revisions. Here a stream falls behind by up to this time instead.
+/// The longest time by which a stream falls behind. In etcd, falling behind takes a backlog of a thousand revisions.
 const LONGEST_LAG_MS: u64 = 4_000;
 
 /// Delays the events of a stream while the scenario has that behaviour.
@@ -27,7 +27,7 @@ pub(super) fn lag(connection: Connection, responses: Body) -> Body {
 
 struct Lagging {
     connection: Connection,
-    /// `None` once they have ended.
+    /// The server's responses, or `None` once they have ended.
     responses: Option<Body>,
     lag: Duration,
     backlog: VecDeque<Held>,
@@ -35,7 +35,7 @@ struct Lagging {
 
 struct Held {
     frame: Result<Frame<Bytes>, Status>,
-    /// Its messages, if they have events that are late.
+    /// The frame's messages and the timer that releases them, if they have events that are delayed.
     late: Option<(Vec<WatchResponse>, Pin<Box<Sleep>>)>,
 }
 
@@ -72,7 +72,7 @@ impl http_body::Body for Lagging {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        // Without a lag it takes one frame at a time, so that backpressure reaches the server.
+        // Without a lag, take one frame at a time, so that backpressure reaches the server.
         while self.backlog.front().is_none_or(|held| held.late.is_some())
             && let Some(responses) = &mut self.responses
             && let Poll::Ready(next) = Pin::new(responses).poll_frame(cx)
@@ -100,7 +100,7 @@ impl http_body::Body for Lagging {
     }
 }
 
-/// The server's frames have whole messages. `None` if they are compressed.
+/// Decodes a frame of the server, which always has whole messages. Returns `None` if they are compressed.
 fn decode(data: &Bytes) -> Option<Vec<WatchResponse>> {
     let mut bytes = BytesMut::from(&data[..]);
     let messages = std::iter::from_fn(|| take_message(&mut bytes));

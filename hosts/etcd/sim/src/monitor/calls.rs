@@ -17,7 +17,7 @@ use crate::grpc::method_name;
 pub(super) struct Calls {
     connection: Connection,
     process: Arc<Mutex<ClientProcess>>,
-    /// By stream.
+    /// The open calls, by HTTP/2 stream ID.
     open: BTreeMap<u32, Call>,
 }
 
@@ -108,7 +108,8 @@ impl Calls {
         }
     }
 
-    /// A program resets each stream that it drops. So those that are still open have failed, as after a ping's timeout.
+    /// Handles the end of the connection. A program resets each stream that it drops, so the calls that are still open
+    /// have failed, for example after a ping timeout.
     pub(super) fn handle_end(&mut self, end: ConnectionEnd) {
         let cause = match end {
             ConnectionEnd::Closed if self.connection.is_open() => {

@@ -11,7 +11,7 @@ use crate::describe;
 #[derive(Default)]
 pub(super) struct History {
     revision: i64,
-    /// By key, oldest first.
+    /// The writes of each key, oldest first.
     writes: BTreeMap<Vec<u8>, Vec<Write>>,
 }
 
@@ -19,7 +19,7 @@ pub(super) struct Write {
     pub(super) revision: i64,
     pub(super) at: Duration,
     pub(super) kind: EventType,
-    /// 0 for none, and for a delete.
+    /// The key's lease. It is 0 for a key without one, and for a delete.
     pub(super) lease: i64,
 }
 
@@ -28,7 +28,7 @@ impl History {
         self.revision
     }
 
-    /// Skips the revisions that it has already. Returns a line for each of the others.
+    /// Records the events of the revisions that are new. Returns a trace line for each of those revisions.
     pub(super) fn record(&mut self, at: Duration, events: &[Event]) -> Vec<String> {
         let revision_of = |event: &Event| event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
         let mut lines = Vec::new();

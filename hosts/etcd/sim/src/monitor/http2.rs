@@ -24,7 +24,7 @@ pub(super) struct Http2Decoder {
 enum State {
     AwaitingPreface,
     Frames,
-    /// It is another protocol, such as the JSON gateway's.
+    /// The connection uses another protocol, such as the JSON gateway's.
     Unknown,
 }
 
@@ -34,15 +34,15 @@ struct Direction {
     hpack: httlib_hpack::Decoder<'static>,
     /// The start of a header block, and whether it ends its stream.
     block: Option<(Vec<u8>, bool)>,
-    /// By stream, the start of a message.
+    /// The incomplete message of each stream.
     bodies: BTreeMap<u32, BytesMut>,
 }
 
 /// What a frame completes.
 enum Step {
-    /// With whether they end the stream.
+    /// The header fields, and whether they end the stream.
     Headers(Vec<(Vec<u8>, Vec<u8>, u8)>, bool),
-    /// Each with whether it is compressed.
+    /// The gRPC messages, each with whether it is compressed.
     Messages(Vec<(bool, bytes::Bytes)>),
     Reset,
     GoAway(String),
@@ -160,7 +160,7 @@ impl Direction {
             return Step::Nothing;
         };
         let mut fields = Vec::new();
-        // The other side refuses a malformed block, and ends the connection.
+        // The receiver refuses a malformed block, and ends the connection.
         let _ = self.hpack.decode(&mut block, &mut fields);
         Step::Headers(fields, is_last)
     }

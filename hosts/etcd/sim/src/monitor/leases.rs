@@ -18,12 +18,12 @@ pub(super) struct Leases {
     renewed: BTreeMap<i64, Lease>,
     /// When the process last asked for a new lease.
     sought_at: Duration,
-    /// When it last got one.
+    /// When the process last got a new lease.
     granted_at: Duration,
 }
 
 struct Lease {
-    /// That of its last renew.
+    /// The call that carried the lease's last renew.
     call: CallId,
     /// The time of its first renew, or of the last that succeeded.
     alive_at: Duration,
@@ -36,7 +36,7 @@ enum State {
     Renewed,
     /// The last renew has no response, or its stream has failed.
     InDoubt,
-    /// A response has said so. The process has renewed it again at these times.
+    /// A response has reported the lease as expired. The process has renewed it again at these times.
     Expired(Vec<Duration>),
 }
 

@@ -1,4 +1,5 @@
-//! Follows a run from the clients' side. It shows their calls in the trace, and warns of those that are stuck at the end.
+//! Follows a run from the clients' side. It shows their calls in the trace, and warns of clients that are stuck at the
+//! end.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -35,7 +36,7 @@ struct Followed {
     process: Arc<Mutex<ClientProcess>>,
 }
 
-/// Tells a call from the others of its process.
+/// Identifies a call within its process.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct CallId(u64);
 

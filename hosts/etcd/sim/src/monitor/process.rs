@@ -24,7 +24,7 @@ pub(super) struct ClientProcess {
     calls: BTreeMap<CallId, Call>,
     leases: Leases,
     watches: Watches,
-    /// Whether it has compressed messages, which are not decoded.
+    /// Whether the process has sent or received compressed messages, which are not decoded.
     is_opaque: bool,
 }
 
@@ -32,7 +32,7 @@ struct Call {
     connection: Connection,
     method: String,
     last_request: Vec<u8>,
-    /// When it sent that.
+    /// When the client began to wait: the time of its first request after a response, or of the call's first request.
     sent_at: Duration,
     has_response: bool,
 }
@@ -77,14 +77,14 @@ impl ClientProcess {
         self.watches.handle_end(id, end);
     }
 
-    /// Whether the call owes the client a response.
+    /// Whether the client is waiting for a response on this call.
     pub(super) fn is_waiting(&self, id: CallId) -> bool {
         self.calls.get(&id).is_some_and(|call| {
             !call.has_response || call.method == "Observe" || self.watches.has_watch(id)
         })
     }
 
-    /// The kind and the text of each way in which it has been stuck since this time.
+    /// Returns the kind and the text of a warning for each way in which the process has been stuck since `since`.
     pub(super) fn warnings(
         &self,
         history: &History,

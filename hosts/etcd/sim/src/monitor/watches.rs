@@ -18,15 +18,16 @@ use crate::describe::{self, decode};
 
 #[derive(Default)]
 pub(super) struct Watches {
-    /// In the order of their requests. One that has broken stays, until the process replaces it or reads its range.
+    /// The watches, in the order of their requests. A broken watch stays until the process replaces it or reads its
+    /// range.
     all: Vec<Watch>,
     /// By key, the revision of its last event.
     events: BTreeMap<Vec<u8>, i64>,
     /// By range, the revision of its last read.
     reads: BTreeMap<KeyRange, i64>,
-    /// The ranges that it has read, and not watched since.
+    /// The ranges that the process has read, and not watched since.
     listed: BTreeSet<KeyRange>,
-    /// The revisions in the responses to its own writes.
+    /// The revisions in the responses to the process's own writes.
     written: BTreeSet<i64>,
 }
 
@@ -41,12 +42,12 @@ struct Watch {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
     Requested(CallId),
-    /// With its ID in that stream.
+    /// The server has created the watch, with this watch ID in the call's stream.
     Created(CallId, i64),
     Broken,
 }
 
-/// As in etcd's requests: an empty end stands for one key, and a zero for no end.
+/// A range as in etcd's requests: an empty `end` means a single key, and `\0` means no upper bound.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct KeyRange {
     start: Vec<u8>,
@@ -158,7 +159,8 @@ impl Watches {
         history.by_key().find_map(missed)
     }
 
-    /// A watch goes on from a broken one of the same range, or from the read before it.
+    /// Records a new watch. It continues from a broken watch of the same range, or from the preceding read of that
+    /// range.
     fn create(&mut self, call: CallId, request: &WatchCreateRequest) {
         let range = KeyRange { start: request.key.clone(), end: request.range_end.clone() };
         let broken = self.all.extract_if(.., |it| it.state == State::Broken && it.range == range);
