@@ -2,19 +2,19 @@
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Bug {
-    /// It writes nothing, but promises durability.
+    /// The host writes nothing, but promises durability.
     NoStorage,
-    /// It promises replication, but each member is a primary with leases of its own.
+    /// The host promises replication, but each member is a primary with leases of its own.
     TwoPrimaries,
-    /// It responds before the fsync.
+    /// The host responds before the fsync.
     EarlyResponse,
-    /// It stores deadlines, and compares them with the clock of a later process.
+    /// The host stores deadlines, and compares them with the clock of a later process.
     StoredDeadline,
-    /// It deletes a revoked lease's keys in a second transaction.
+    /// The host deletes a revoked lease's keys in a second transaction.
     SecondTransaction,
-    /// It judges a renew by when it handles it, and not by when it has arrived.
+    /// The host judges a renew by when it is handled, and not by when it arrived.
     LateRenews,
-    /// It looks at its timer only while no request waits.
+    /// The host checks its timer only while no request is waiting.
     StarvedTimer,
 }
 

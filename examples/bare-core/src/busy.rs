@@ -15,7 +15,7 @@ const TTL: Duration = Duration::from_secs(1);
 const INTERVAL: Duration = Duration::from_millis(100);
 /// How long a pair of leases is used. Other faults are frequent, and each voids the promises for the current pair.
 const ROUND: Duration = Duration::from_millis(2_500);
-/// For latency and clock drift.
+/// The allowance for latency and clock drift.
 const MARGIN: Duration = Duration::from_millis(250);
 /// No other client uses these IDs.
 const LEASES: Range<i64> = 1 << 40..1 << 41;
@@ -62,22 +62,23 @@ impl Injector for Busy {
 /// Checks the leases of [`Busy`], as long as nothing but the disk is slow.
 pub(crate) struct Punctuality {
     leases: BTreeMap<LeaseId, Lease>,
-    /// Until then another fault may delay a request, or change a deadline.
+    /// Until this time, another fault may delay a request or change a deadline.
     disturbed_until: Duration,
-    /// Other clients have asked to revoke these.
+    /// The leases that other clients have asked to revoke.
     revoked: BTreeSet<LeaseId>,
     /// After this many more grants, the rate limit of expiry may delay a lease.
     spare_grants: u32,
 }
 
 struct Lease {
-    /// A call that was sent earlier may have been ordered before the grant.
+    /// When the grant was acknowledged. A call that was sent earlier may have been ordered before the grant.
     known_since: Duration,
-    /// When the last grant or renew that has succeeded was sent.
+    /// When the last successful grant or renew was sent.
     promised_at: Duration,
-    /// By then it has expired, unless it is renewed.
+    /// The time by which the lease has expired, unless it is renewed.
     expired_at: Duration,
-    /// When the host has first answered a call that came after that. It has had a turn to revoke it by then.
+    /// When the host first responded to a lookup that was sent after `expired_at`. By then the host has had a turn to
+    /// revoke the lease.
     overdue_at: Option<Duration>,
 }
 
@@ -168,7 +169,7 @@ impl Punctuality {
                 )
                 .with_lease(id)
             }
-            // The lease may still be renewed.
+            // The outcome is unknown, so the lease may still be renewed.
             (_, Err(RequestError::Unknown), _) => {
                 self.leases.remove(&id);
                 Check::skip()

@@ -1,4 +1,4 @@
-//! The core, and what it leaves to its host. It does no I/O.
+//! The core, plus the work that it leaves to its host. This module does no I/O.
 
 use std::collections::BTreeMap;
 use std::mem::take;
@@ -16,7 +16,7 @@ type Reply = oneshot::Sender<Result<Response, Error>>;
 /// A client's request in the inbox.
 pub(crate) struct Call {
     pub(crate) request: Request,
-    /// When it has entered the inbox.
+    /// When the request entered the inbox.
     pub(crate) arrived: Instant,
     pub(crate) reply: Reply,
 }
@@ -61,7 +61,7 @@ impl Engine {
             last_ticket: 0,
             bug,
         };
-        // Only the bug `stored-deadline` has any.
+        // Deadlines are stored only with the bug `stored-deadline`.
         for (id, _) in stored.deadlines.iter().filter(|(_, deadline)| **deadline <= now) {
             let _ = engine.apply(now, Command::Revoke { id: *id });
         }
@@ -220,7 +220,8 @@ impl Engine {
         }
     }
 
-    /// What must be durable before the next responses: one transaction, or none if nothing has changed.
+    /// Returns the rows that must be durable before the next responses: one transaction, or none if nothing has
+    /// changed.
     pub(crate) fn take_transactions(&mut self) -> Vec<Vec<Row>> {
         if self.bug == Some(Bug::EarlyResponse) {
             self.respond();

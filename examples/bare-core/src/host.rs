@@ -62,7 +62,7 @@ impl Host for BareCore {
     }
 }
 
-/// Waits for the lock, which the commit of an aborted engine may still hold.
+/// Opens the journal. It waits for the file lock, which the commit of an aborted engine may still hold.
 async fn open(seat: &Seat) -> Result<(Arc<Journal>, Stored), HostError> {
     loop {
         let runtime = seat.runtime();

@@ -20,7 +20,7 @@ pub(crate) enum Row {
     Write(Write),
     /// The index of the last command, and the core's digest after it.
     Applied(LogIndex, Digest),
-    /// Only the bug `stored-deadline` writes it.
+    /// A lease's deadline. Only the bug `stored-deadline` writes this row.
     Deadline(LeaseId, Instant),
 }
 
@@ -34,7 +34,7 @@ pub(crate) struct Stored {
 }
 
 impl Journal {
-    /// Returns `None` while the file is locked.
+    /// Locks the file, and replays its records. Returns `None` if the file is already locked.
     pub(crate) fn open(disk: Mount) -> Result<Option<(Self, Stored)>, HostError> {
         if !disk.try_lock_range(Unbounded, Unbounded)? {
             return Ok(None);

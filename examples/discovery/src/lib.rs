@@ -17,8 +17,9 @@ const TTL: Duration = Duration::from_secs(6);
 const INTERVAL: Duration = Duration::from_secs(2);
 const PREFIX: &str = "services/";
 
-/// Without pings a stream waits for ever on a dead connection, and without a leader at a member that is cut off. etcd
-/// closes a connection that pings more often than every 5 s, or without a stream.
+/// Returns the options for connecting. Without pings, a stream waits forever on a dead connection; without
+/// `with_require_leader`, it waits forever at a partitioned member. etcd closes a connection that pings more often than
+/// every 5 s, or without a stream.
 pub fn options() -> ConnectOptions {
     ConnectOptions::new()
         .with_keep_alive(Duration::from_secs(6), INTERVAL)
@@ -26,7 +27,7 @@ pub fn options() -> ConnectOptions {
         .with_require_leader(true)
 }
 
-/// Grants a lease. The future renews it, and completes once it may have expired.
+/// Grants a lease. The returned future renews the lease, and completes once the lease may have expired.
 pub async fn keep_alive(
     etcd: &Client,
 ) -> Result<(i64, impl Future<Output = Error> + use<>), Error> {

@@ -24,10 +24,10 @@ use crate::{Error, Group, Raft, Types};
 
 /// A member of the Raft group.
 pub struct Member {
-    /// For the engine.
+    /// The log to give to the engine.
     pub log: BridgeLog,
     pub admin: Admin,
-    /// It ends when the engine drops the log.
+    /// The task that runs openraft. It ends when the engine drops the log.
     pub task: JoinHandle<()>,
 }
 
@@ -35,7 +35,7 @@ pub struct Member {
 pub struct Admin(watch::Receiver<Option<Raft>>);
 
 impl Admin {
-    /// Call it at the leader. The other members stay as learners.
+    /// Sets the group's voters; the other members stay as learners. Call this at the leader.
     pub async fn set_voters(&self, voters: BTreeSet<u64>) -> Result<(), Error> {
         let raft = self.0.borrow().clone().ok_or("openraft has not started")?;
         raft.change_membership(voters, true).await?;
@@ -58,7 +58,7 @@ pub fn open(group: Group, database: Arc<Database>) -> Member {
     Member { log, admin: Admin(admin), task }
 }
 
-/// Returns when the engine has ended, or to restart openraft.
+/// Runs openraft. Returns when the engine has ended, or when openraft must be restarted.
 async fn run(
     group: &Group,
     database: Arc<Database>,
@@ -74,7 +74,7 @@ async fn run(
         election_timeout_min: 1_000,
         election_timeout_max: 2_000,
         install_snapshot_timeout: 10_000,
-        // Low, so that short runs install snapshots too.
+        // These limits are low, so that short runs install snapshots too.
         snapshot_policy: SnapshotPolicy::LogsSinceLast(100),
         max_in_snapshot_log_to_keep: 10,
         replication_lag_threshold: 200,
@@ -125,7 +125,7 @@ async fn serve_calls(
     let mut successors = group.addresses.keys().filter(|id| **id != group.id).cycle();
     while let Some(call) = calls.recv().await {
         match call {
-            // Rules `in-order` and `own-term`. This returns once openraft has queued it.
+            // Rules `in-order` and `own-term`. The write returns once openraft has queued the proposal.
             LogCall::Propose(proposal) => {
                 let term = proposal.term.0;
                 raft.write(Data(proposal)).with_leader(term).await?;
@@ -173,8 +173,8 @@ impl fmt::Display for Data {
 
 pub(crate) type Snapshot = SnapshotOf<Types, StateAt>;
 
-/// It stores nothing but snapshots. After a restart openraft applies the entries after the last one again, and the engine
-/// skips those that it has.
+/// openraft's state machine, which stores nothing but snapshots. After a restart openraft applies the entries after the
+/// last snapshot again, and the engine skips those that it already has.
 pub(crate) struct StateMachine {
     bridge: Bridge,
     store: LogStore,
@@ -222,7 +222,8 @@ impl RaftStateMachine<Types> for StateMachine {
         Ok(())
     }
 
-    /// No entry is applied meanwhile. Right after a restart the engine is ahead, and openraft asks again later.
+    /// No entry is applied while this runs. Right after a restart the engine is ahead of openraft, so this returns
+    /// `None`, and openraft tries again later.
     async fn try_create_snapshot_builder(&mut self, _force: bool) -> Option<Taken> {
         let (_, index) = position(self.meta.last_log_id?);
         let snapshot = self.bridge.state(index).await.filter(|state| state.applied == index)?;

@@ -1,4 +1,4 @@
-//! Raft's log, vote and last snapshot, in redb. To stay short it fsyncs on the caller's task.
+//! Raft's log, vote and last snapshot, in redb. To keep the example short, it fsyncs on the caller's task.
 
 use std::fmt::Debug;
 use std::io;
@@ -37,7 +37,7 @@ impl LogStore {
         Ok(self.get("snapshot")?.map(|(meta, snapshot)| Snapshot { meta, snapshot }))
     }
 
-    /// One that was being built must not replace a later one from the leader.
+    /// Stores a snapshot, unless a later one is stored: the leader may have sent one while this one was being built.
     pub(crate) fn save_snapshot(&self, Snapshot { meta, snapshot }: &Snapshot) -> io::Result<()> {
         self.write(|write| {
             let stored: Option<SnapshotMetaOf<Types>> = self.get("snapshot")?;
@@ -48,7 +48,7 @@ impl LogStore {
         })
     }
 
-    /// Decodes the beginning of a value.
+    /// Reads a value from `STATE`. `T` may cover only its first fields, such as the metadata of a snapshot.
     fn get<T: DeserializeOwned>(&self, key: &str) -> io::Result<Option<T>> {
         let get = || -> Result<_, Error> {
             let value = self.0.begin_read()?.open_table(STATE)?.get(key)?;

@@ -89,7 +89,7 @@ async fn execute(line: &str, leases: &Handle, database: &Database) -> Result<Str
             String::new()
         }
         ["get", key] => {
-            // It returns after a ReadIndex round, so the read sees every write that was acknowledged before.
+            // `lease_of` returns after a ReadIndex round, so the read sees every write that was acknowledged before.
             leases.lease_of(key).await?;
             values::get(database, key)?.ok_or("not found")?
         }

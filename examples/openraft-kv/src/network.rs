@@ -85,7 +85,7 @@ impl RaftNetworkFactory<Types> for Peers {
 
 pub(crate) struct Peer {
     address: String,
-    /// A call that fails or is cancelled closes its connection.
+    /// The open connection, between calls. A call that fails or is cancelled closes it.
     idle: Option<TcpStream>,
 }
 

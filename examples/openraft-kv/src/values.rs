@@ -19,7 +19,7 @@ pub const WRITTEN: &[u8] = b"written";
 pub struct Put {
     pub key: String,
     pub value: String,
-    /// Whether it fails if the key exists.
+    /// Whether the write fails if the key exists.
     pub if_absent: bool,
 }
 

@@ -14,7 +14,7 @@ impl Drop for Process {
     }
 }
 
-/// Below the range from which the system picks ports. Clients use 1 to 3, and Raft 4 to 6.
+/// Returns an address whose port is below the ephemeral range. Clients use the numbers 1 to 3, and Raft 4 to 6.
 fn address(number: u32) -> String {
     format!("127.0.0.1:{}", 24_000 + std::process::id() % 1_000 * 8 + number)
 }
@@ -31,7 +31,8 @@ fn call_at(id: u32, request: &str) -> Option<String> {
     BufReader::new(stream).lines().next()?.ok()
 }
 
-/// Repeats the request at each member until it gets a response that starts like this. Returns the member and the rest.
+/// Sends the request to each member in turn until a response begins with `start`. Returns the member and the rest of
+/// the response.
 #[track_caller]
 fn expect(request: &str, start: &str) -> (u32, String) {
     let mut last = None;
@@ -59,9 +60,9 @@ fn leases_survive_failover_and_snapshot() {
     members[leader as usize - 1] = None;
     (0..300).for_each(|number| drop(expect(&format!("put count {number}"), "ok")));
     members[leader as usize - 1] = start(directory.path(), leader);
-    // The loser's end must not delete the winner's key.
+    // Revoking the loser's lease must not delete the winner's key.
     let (second, _) = expect(&format!("revoke {loser}"), "ok");
-    // Now no quorum exists without that member.
+    // Now a quorum needs the restarted member.
     members[second as usize - 1] = None;
     expect("put count done", "ok");
     assert_eq!(expect("get owner", "ok").1, "first");

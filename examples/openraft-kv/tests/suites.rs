@@ -95,10 +95,10 @@ struct Member {
 }
 
 impl Cluster {
-    /// Each test has another number, and so other ports.
+    /// Each test passes its own `number`, and so gets its own ports.
     fn new(number: u64) -> Self {
         let member = |id| {
-            // Below the range from which the system picks the relays' ports.
+            // These ports are below the ephemeral range, from which the system picks the relays' ports.
             let address = format!(
                 "127.0.0.1:{}",
                 20_000 + u64::from(std::process::id()) % 300 * 12 + number * 4 + id

@@ -1,7 +1,7 @@
 //! A custom host: an event loop around lessor's `Member`, without the driver.
 //!
-//! The feature `hasty` injects a bug: when a commit ends, it reports all applied entries as
-//! durable, though those applied during the commit are only in the next one.
+//! The feature `hasty` injects a bug: when a commit ends, the host reports all applied entries as durable, though those
+//! applied during the commit are only in the next one.
 
 use std::collections::BTreeMap;
 use std::future::{Future, pending, ready};
@@ -69,7 +69,7 @@ struct Running {
     member: Member,
     log: SimLog,
     tap: Tap,
-    /// `None` during a commit.
+    /// The store, or `None` while a commit is in flight.
     backend: Option<SimBackend>,
     committing: Pin<Box<dyn Future<Output = Committed> + Send>>,
     callers: BTreeMap<Ticket, Reply>,

@@ -29,7 +29,7 @@ const SCHEMA: &str = "
 pub struct SqliteStore {
     connection: Connection,
     replies: Vec<(LogIndex, Vec<u8>)>,
-    /// It is the last field, so that it is released after the connection has closed.
+    /// The lock file. It is the last field, so that the lock is released after the connection has closed.
     _lock: File,
 }
 
@@ -69,7 +69,7 @@ impl SqliteStore {
         })
     }
 
-    /// The inner error is that of a transaction out of order.
+    /// Commits a transaction. The inner error reports a transaction that is out of order.
     fn write(&mut self, transaction: Transaction) -> Result<Result<(), BackendError>, Error> {
         let Transaction { after, applied, digest, reset, changes } = transaction;
         // A deferred transaction would fail if another connection wrote between its read and its first write.
@@ -104,7 +104,7 @@ impl SqliteStore {
         Ok(Ok(()))
     }
 
-    /// Each key and value follows its length.
+    /// Encodes the application's values for a snapshot. Each key and each value is prefixed with its length.
     fn save(&self) -> Result<Vec<u8>, Error> {
         let mut select =
             self.connection.prepare("SELECT key, value FROM app_values ORDER BY key")?;
@@ -145,7 +145,8 @@ pub fn get(connection: &Connection, key: &[u8]) -> rusqlite::Result<Option<Vec<u
         .optional()
 }
 
-/// SQLite's own locks last only for a transaction. This one is on a file beside the database, under its real name.
+/// Takes an exclusive lock, since SQLite's own locks last only for a transaction. The lock file is beside the
+/// database's canonical path, so that a symbolic link leads to the same lock.
 fn lock(path: &Path) -> Result<File, BackendError> {
     let failed = |error| BackendError::Io { path: path.to_owned(), doing: "lock", error };
     let file = File::create(path.canonicalize().map_err(failed)?.with_added_extension("lock"))
@@ -174,7 +175,7 @@ fn write_row(write: &Connection, row: Write) -> rusqlite::Result<()> {
     .map(drop)
 }
 
-/// The reply is the value that the last item had.
+/// Applies a host command. The reply is the previous value of its last item.
 fn apply(write: &Connection, command: &HostCommand) -> rusqlite::Result<Vec<u8>> {
     let mut replaced = None;
     for item in &command.items {

@@ -33,7 +33,7 @@ impl Drop for Engine {
     }
 }
 
-/// One test, because a child that another thread starts holds a copy of each lock for a moment.
+/// These cases share one test, because a child process that another thread starts briefly holds a copy of each lock.
 #[test]
 fn store_works_among_processes() {
     let directory = tempfile::tempdir().unwrap();
@@ -71,7 +71,7 @@ fn kills_lose_nothing(path: &Path) {
     let mut acknowledged = BTreeMap::new();
     for round in 0..100 {
         let mut engine = Engine::start(path);
-        // Some kills come while it opens the store, and the others at any step of a commit.
+        // Some kills come while the engine opens the store, and the others at any step of a commit.
         let mut lines = Vec::from_iter((0..round % 5).map(|_| engine.next_line()));
         std::thread::sleep(Duration::from_micros(round * 97));
         engine.process.kill().unwrap();
