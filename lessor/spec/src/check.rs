@@ -412,7 +412,7 @@ impl Specification {
         format!("a {noun} {:?} {direction}", Duration::from_nanos(at.abs_diff(self.core.now)))
     }
 
-    /// The earliest deadline.
+    /// The earliest time at which the member's timer must fire.
     fn next(&self) -> Option<u64> {
         if self.stopped {
             return None;
@@ -593,5 +593,5 @@ fn first_difference<T: Copy + PartialEq>(one: &[T], other: &[T]) -> Option<T> {
     one.iter().chain(other).find(|it| one.contains(it) != other.contains(it)).copied()
 }
 
-/// The number of deadlines compared per input. With more leases, the next input continues from there.
+/// The number of deadlines compared per input. With more leases, the next input continues with the remaining ones.
 const DEADLINES: usize = 32;

@@ -25,7 +25,7 @@ pub struct Core {
     interval: u64,
     /// The latest time passed in.
     pub now: u64,
-    /// Whether it is primary.
+    /// Whether the lessor is primary.
     pub primary: bool,
     /// Whether the host has paused expired batches (backpressure).
     pub held: bool,
@@ -68,7 +68,7 @@ pub struct Expected {
     pub answers: BTreeMap<Ticket, Result<Ttl, Error>>,
     /// The expired leases to emit, in order.
     pub expired: Vec<LeaseId>,
-    /// The checkpoints to propose, by id.
+    /// The checkpoints to propose, each with its lease ID.
     pub proposals: Vec<(LeaseId, Option<Ttl>)>,
     /// The commands that the host must execute.
     pub of_host: Vec<Box<HostCommand>>,
@@ -105,7 +105,7 @@ impl Core {
         }
     }
 
-    /// Advances the clock. It is monotonic and stays below `u64::MAX` (D18).
+    /// Advances the clock. The clock is monotonic and stays below `u64::MAX` (D18).
     pub(crate) fn pass(&mut self, now: u64) {
         self.now = self.now.max(now.min(u64::MAX - 1));
     }
@@ -264,7 +264,7 @@ impl Core {
         self.schedule(checkpoint.id);
     }
 
-    /// A renew that arrived before the deadline keeps the lease alive until it gets its response.
+    /// Handles a renew. One that arrived before the deadline keeps the lease alive until it gets its response.
     fn renew(&mut self, asked: u64, ticket: Ticket, id: LeaseId, expected: &mut Expected) {
         if !self.primary {
             expected.answers.insert(ticket, Err(Error::NotPrimary));
@@ -391,7 +391,7 @@ impl Core {
         }
     }
 
-    /// Recovers from its own state.
+    /// Recovers from the model's own replicated state, which demotes it.
     pub fn recover(&mut self, now: u64) -> Expected {
         self.pass(now);
         let mut expected = Expected::nothing();

@@ -206,7 +206,7 @@ impl Specification {
         }
     }
 
-    /// Builds a chunk of the index, but only for a page that waits for nothing else.
+    /// Builds a chunk of the listing index, but only if a page waits for nothing else.
     pub(crate) fn sort_chunk(&mut self) {
         if self.sorts {
             self.unsorted = self.unsorted.saturating_sub(self.chunk_size());
@@ -216,7 +216,7 @@ impl Specification {
     fn is_ready(&self, task: &Task) -> bool {
         let committed = match task.stage {
             Stage::Log { committed } => committed,
-            // Once per input, since the page may or may not be ready.
+            // A listing is retried once per input, since its page may or may not be ready.
             Stage::Order
                 if !task
                     .ticket()

@@ -1,5 +1,5 @@
-//! The model of a member, after docs/reference/semantics.md and docs/use/embedding.md. It receives the member's inputs, and derives
-//! the outputs that are required or allowed.
+//! The model of a member, based on docs/reference/semantics.md and docs/use/embedding.md. It receives the member's
+//! inputs, and derives the outputs that are required or allowed.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -41,9 +41,9 @@ pub struct Specification {
     pub(crate) digest: u64,
     /// Entries that are committed but not yet applied.
     pub(crate) unapplied: VecDeque<Entry>,
-    /// Whether the first of them is partially applied.
+    /// Whether the first unapplied entry is partially applied.
     pub(crate) mid_command: bool,
-    /// How many chunks of it are applied.
+    /// How many chunks of that entry have been applied.
     pub(crate) chunks: usize,
     /// Backpressure from a subscriber, with its timeout.
     pub(crate) held: Option<Held>,
@@ -52,9 +52,9 @@ pub struct Specification {
     pub(crate) read_indexes: ReadIndexes,
     /// Overdue leases that a timely renew keeps alive.
     pub(crate) kept: BTreeSet<LeaseId>,
-    /// An upper bound on the leases missing from the index that a page needs.
+    /// An upper bound on the number of leases that are missing from the index that a listing needs.
     pub(crate) unsorted: usize,
-    /// Whether a page waits for that index.
+    /// Whether a page of a listing waits for its index to be built.
     pub(crate) sorts: bool,
     /// How many times in a row the timer was due again immediately.
     pub(crate) at_once: usize,
@@ -71,7 +71,8 @@ pub struct Specification {
     /// The grants that the current input has settled.
     #[serde(skip)]
     pub(crate) granted: Vec<LeaseId>,
-    /// The sequence number of its latest proposal without a deadline: a checkpoint, or the revoke of an expired lease.
+    /// The sequence number of the member's latest proposal without a deadline: a checkpoint, or the revoke of an
+    /// expired lease.
     pub(crate) last_internal: u64,
 }
 
@@ -93,7 +94,7 @@ pub(crate) struct Task {
     pub(crate) work: Work,
     /// The arrival time, but no earlier than the latest timeout.
     pub(crate) asked: u64,
-    /// When it times out.
+    /// When the task times out.
     pub(crate) until: u64,
     pub(crate) stage: Stage,
 }
@@ -128,7 +129,7 @@ pub(crate) enum Stage {
 pub(crate) struct ReadIndexes {
     pub(crate) asked: u64,
     pub(crate) answered: u64,
-    /// Whether the one in flight may be lost.
+    /// Whether the ReadIndex in flight may have been lost.
     pub(crate) lost: bool,
 }
 
@@ -137,9 +138,10 @@ pub(crate) struct Decided {
     pub(crate) answer: Answer,
     /// The index that must be durable before the response is sent.
     pub(crate) depends_on: u64,
-    /// The same, but including a partially applied command, on which the response may or may not depend.
+    /// Like `depends_on`, but includes a partially applied command, on which the response may or may not depend.
     pub(crate) may_depend_on: u64,
-    /// Whether `Unknown` is allowed too, because the request timed out while that was undecided.
+    /// Whether `Unknown` is allowed too, because the request timed out or the member stopped while the response may
+    /// still have been waiting for a commit.
     pub(crate) or_unknown: bool,
     pub(crate) until: u64,
     pub(crate) request: Request,
@@ -448,12 +450,12 @@ impl Specification {
         }
         for decided in self.decided.values_mut().filter(|decided| decided.until <= now) {
             if decided.depends_on > self.store.durable {
-                // It waits for the disk.
+                // The response still waits for its commit to be durable.
                 decided.answer = Err(RequestError::Unknown);
                 decided.depends_on = 0;
                 decided.may_depend_on = 0;
             } else {
-                // It may be queued already, and only not yet polled.
+                // The response may already be queued, and merely not polled yet.
                 decided.or_unknown = decided.may_depend_on > self.store.durable;
             }
         }
@@ -463,7 +465,7 @@ impl Specification {
         self.kept.extend::<Vec<LeaseId>>(kept);
         let (again, new): (Vec<_>, Vec<_>) =
             gone.iter().partition(|id| self.is_revoke_pending(**id));
-        // Their retry is due, so the ReadIndex that they wait for may be lost.
+        // The retry of these revokes is due, so the ReadIndex that they wait for may be lost.
         self.read_indexes.lost |= !again.is_empty();
         self.required.expired = gone;
         if !new.is_empty() {
@@ -479,7 +481,7 @@ impl Specification {
             let task = self.tasks.extract_if(.., waits).next();
             if let Some(mut task) = task {
                 if task.stage == Stage::Revoke {
-                    // Now it waits for the disk at most.
+                    // The revoke no longer blocks the renew, which now waits at most for the disk.
                     task.until = self.request_deadline();
                 }
                 let answer = result.map(|ttl| Response::Renewed { ttl }).map_err(|error| {

@@ -14,7 +14,7 @@ use crate::{Clause, Core, Deviation};
 /// The state that a member's commits produce, beside the state that the log prescribes.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Store {
-    /// The indexes up to which commits were issued, and are durable.
+    /// The index up to which commits were issued (`handed`), and up to which they are durable (`durable`).
     pub(crate) handed: u64,
     pub(crate) durable: u64,
     leases: BTreeMap<LeaseId, LeaseRecord>,
@@ -22,9 +22,10 @@ pub(crate) struct Store {
     /// The log's state at the last commit, and the entries after it.
     log: Core,
     behind: Vec<Entry>,
-    /// A snapshot that was installed since then.
+    /// A snapshot that was installed since the last commit.
     installed: Option<StateAt>,
-    /// The index of each lease's last change, including the loss of an item; and of the last removal of any item.
+    /// The index of each lease's last change, including the loss of an item. `lost` is the index of the last removal of
+    /// any item.
     changed: BTreeMap<LeaseId, u64>,
     lost: u64,
     /// The index of the latest snapshot.
@@ -211,7 +212,7 @@ impl Store {
             Change::Write(Write::PutLease(record)) => {
                 self.leases.insert(record.id, *record) != Some(*record)
             }
-            // Its items must be deleted first.
+            // The lease's items must be deleted first.
             Change::Write(Write::DeleteLease(id)) => {
                 self.leases.remove(id).is_some() && !self.items.values().any(|holder| holder == id)
             }
@@ -225,7 +226,7 @@ impl Store {
                 self.items.retain(|_, holder| *holder != delete.lease);
                 all
             }
-            // These are compared with the log separately.
+            // Host changes are compared with the log separately.
             Change::Host(..) | Change::HostState(_) => true,
         }
     }

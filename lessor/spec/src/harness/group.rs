@@ -1,4 +1,4 @@
-//! The members around the log, and the actions that move them.
+//! A group of members that share a fake log, and the actions that drive them.
 
 use lessor::{Command, Config, Instant, MemberInput, Output, Proposal, Request, Ticket};
 
@@ -21,17 +21,18 @@ pub struct Group<S> {
 pub enum Action {
     /// Submits a request under a new ticket.
     Request(Request),
-    /// Cancels the request that precedes the group's latest by `back`.
+    /// Cancels the request that was submitted `back` requests before the group's latest one.
     Cancel { back: u64 },
-    /// Passes an input as it is.
+    /// Passes an input to the member unchanged.
     Input(MemberInput),
     /// Completes the commit in flight.
     Fsync,
-    /// Restarts from the store, which has `kept` the commit in flight or not.
+    /// Restarts the member from its store. `kept` is whether the commit in flight survives.
     Restart { kept: bool },
     /// Reports the role that the log has for the member, even in a term that the member has left.
     NotifyRole,
-    /// Responds to a ReadIndex request: if `late`, as of its own time. `again` keeps it in flight.
+    /// Responds to a ReadIndex request. With `late`, the response reflects the log at the time of the request, if the
+    /// member was the leader then. With `again`, the request stays in flight.
     Confirm { which: usize, late: bool, again: bool },
     /// Drops a ReadIndex request.
     LoseRead(usize),
@@ -39,15 +40,15 @@ pub enum Action {
     Deliver { entries: u64, again: u64 },
     /// Installs a snapshot at the applied index of another member.
     Install { from: usize },
-    /// Elects the member, silently. The oldest `survive` proposals of the old term commit first.
+    /// Elects the member without notifying it. The oldest `survive` proposals of the old term commit first.
     Elect { survive: usize },
-    /// Silently begins a term that no member of the group leads.
+    /// Begins a term that no member of the group leads, without notifying the members.
     Depose,
     /// Commits a command of a leader outside the group, unless a member leads.
     Foreign(Command),
-    /// Commits up to so many proposals, oldest first, in the current term.
+    /// Commits up to the given number of proposals, oldest first, in the current term.
     Commit(Proposals, usize),
-    /// Drops up to so many proposals, oldest first.
+    /// Drops up to the given number of proposals, oldest first.
     Lose(Proposals, usize),
 }
 
@@ -70,7 +71,7 @@ impl<S: Subject> Group<S> {
         self.nodes[member].drain(now, member, &mut self.log)
     }
 
-    /// Changes the log or the host, and returns the member's input if it notices.
+    /// Applies an action to the log or the host, and returns the resulting input for the member, if any.
     fn perform(&mut self, member: usize, action: Action) -> Option<MemberInput> {
         let log = &mut self.log;
         let node = &mut self.nodes[member];

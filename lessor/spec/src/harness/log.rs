@@ -1,4 +1,4 @@
-//! A log without a protocol: it commits, loses and elects on command.
+//! A fake log without a consensus protocol: its caller commits or drops proposals, and elects leaders.
 
 use std::num::NonZeroU32;
 use std::time::Duration;
@@ -22,12 +22,12 @@ pub struct FakeLog {
 /// Selects proposals in flight.
 #[derive(Clone, Copy, Debug)]
 pub enum Proposals {
-    /// Those of the current term.
+    /// All proposals of the current term.
     Current,
-    /// The member's from earlier terms. Committing one breaks the log's contract, in a way that
-    /// members must withstand.
+    /// The member's proposals from earlier terms. Committing one breaks the log's contract, in a way that members must
+    /// withstand.
     Stale,
-    /// The member's from any term.
+    /// The member's proposals from any term.
     Own,
 }
 

@@ -1,4 +1,4 @@
-//! One member with its host. Every input and output passes the specification.
+//! One member with its host. Every input and output is checked against the specification.
 
 use std::collections::BTreeSet;
 
@@ -54,7 +54,7 @@ impl<S: Subject> Node<S> {
         self.subject.member()
     }
 
-    /// A stopped member owes no response and has no timer.
+    /// Checks that a stopped member has responded to every request and has no timer.
     pub fn check_stopped(&self) -> Result<(), Deviation> {
         if let Some(Ticket(ticket)) = self.pending.first() {
             return Err(Deviation::new(
@@ -73,7 +73,8 @@ impl<S: Subject> Node<S> {
         })
     }
 
-    /// The log can stand in for the store: the specification compares every commit with it.
+    /// Restarts the member from a snapshot of the log. That can replace the store, because the specification compares
+    /// every commit with the log.
     pub(super) fn restart(&mut self, config: &Config, log: &FakeLog, kept: bool) {
         self.durable = self.committing.take().filter(|_| kept).unwrap_or(self.durable);
         self.delivered = self.durable;

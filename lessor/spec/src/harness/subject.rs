@@ -16,7 +16,7 @@ pub trait Subject {
     /// Takes the next output. A bug may turn it into none or several.
     fn poll_output(&mut self) -> Option<Vec<Output>>;
 
-    /// Shows the member's state, queued outputs and timer to the specification.
+    /// Checks the member's state, queued outputs and timer against the specification.
     fn check(&self, specification: &mut Specification) -> Result<(), Deviation> {
         specification.handled(self.member())
     }
