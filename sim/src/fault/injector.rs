@@ -1,4 +1,4 @@
-//! What a registered fault sees and can do.
+//! The API of custom faults: the events that they observe and the actions that they can take.
 
 use std::time::Duration;
 
@@ -11,11 +11,12 @@ use crate::judge::Event;
 use crate::scenario::operation::Edit;
 use crate::scenario::{Fault, Instruction, Scenario};
 
-/// A fault of one member. Register it with [`Testbed::with_fault`](crate::host::Testbed::with_fault); docs/simulate/testbed.md
-/// has an example.
+/// A custom fault of one member. Register it with [`Testbed::with_fault`](crate::host::Testbed::with_fault);
+/// docs/simulate/testbed.md has an example.
 ///
-/// Its serde fields are the parameters of its `inject` step, and must not be named `fault`, `member` or `for`. It is
-/// active for the step's `for`, at most until the scenario's `[ending]` or its 10,000th action. It must be deterministic.
+/// Its serde fields are the parameters of its `inject` step, and must not be named `fault`, `member` or `for`. The
+/// fault is active for the step's `for`, at most until the scenario's `[ending]` or its 10,000th action. It must be
+/// deterministic.
 pub trait Injector: Send + 'static {
     /// Picks parameters for a generated scenario, or `None` to leave the fault out. The testbed picks the member
     /// and the times. By default, only scenario files use the fault.
@@ -30,7 +31,7 @@ pub trait Injector: Send + 'static {
     ///
     /// # Errors
     ///
-    /// What is wrong, which is shown to the user with the step's location.
+    /// Returns a description of the problem, which is shown to the user with the step's location.
     fn validate(&self, _scenario: &Scenario) -> Result<(), String> {
         Ok(())
     }
@@ -58,7 +59,7 @@ pub struct Context {
     pub(crate) wake_after: Option<Duration>,
 }
 
-/// What a built-in injector does to a member, if no primitive fault does it.
+/// An effect of a built-in injector on a member, which no primitive fault provides.
 #[derive(Debug)]
 pub(crate) enum Effect {
     EditStore(Edit),
@@ -91,32 +92,32 @@ impl Context {
         self.request_at(Some(self.member), request);
     }
 
-    /// `None` means the leader.
+    /// Sends a client request to `member`, or to the leader if that is `None`.
     pub(super) fn request_at(&mut self, member: Option<MemberId>, request: Request) {
         self.actions.push(Instruction::request(member, request));
     }
 
-    /// Calls [`Injector::on_wake`] after `delay`, which is raised to 1 ms.
+    /// Calls [`Injector::on_wake`] after `delay`, or after 1 ms if `delay` is shorter.
     pub fn wake_after(&mut self, delay: Duration) {
         self.wake_after = Some(delay.max(Duration::from_millis(1)));
     }
 }
 
-/// One fault's random stream, so that registering it shifts nothing else that a seed generates.
+/// A fault's own random stream, so that registering the fault changes nothing else that a seed generates.
 pub struct Rng(pub(super) Draw);
 
 impl Rng {
-    /// True in `percent` of 100 calls.
+    /// Returns true with a probability of `percent` in 100.
     pub fn chance(&mut self, percent: u32) -> bool {
         self.0.chance(percent)
     }
 
-    /// A number below `end`, or 0 if `end` is 0.
+    /// Returns a random number below `end`, or 0 if `end` is 0.
     pub fn below(&mut self, end: u32) -> u32 {
         self.0.below(end)
     }
 
-    /// From `min` to `max` milliseconds, roughly log-uniform.
+    /// Returns a random duration from `min` to `max` milliseconds, roughly log-uniform.
     pub fn millis(&mut self, min: u32, max: u32) -> Duration {
         self.0.span_ms(min, max)
     }

@@ -41,7 +41,7 @@ impl Injector for EditStore {
     }
 }
 
-/// Grants a lease, then attaches its keys to it in turn, whether or not responses come.
+/// Grants a lease, then attaches `keys` keys to it in rotation, without waiting for responses.
 pub(crate) struct Load {
     pub(crate) lease: LeaseId,
     pub(crate) every: Span,

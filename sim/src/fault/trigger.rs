@@ -1,4 +1,4 @@
-//! Requests and faults that an event sets off, to reach windows that are too short for the clock to hit.
+//! Requests and faults that an event triggers, to hit windows that are too short for a timed step.
 #![expect(clippy::wildcard_enum_match_arm, reason = "few events open a window")]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,7 +25,7 @@ pub(crate) struct Trigger {
 #[derive(Default)]
 struct State {
     fired: u32,
-    /// The member under a burst, and the number of the next action.
+    /// The member that the current burst targets, and the index of the burst's next action.
     burst: Option<(MemberId, usize)>,
     /// The lease that members handled last.
     lease: Option<LeaseId>,
@@ -69,7 +69,7 @@ impl Injector for Trigger {
             self.on_wake(context);
             if self.spec.snapshot {
                 context.effect = Some((member, Effect::SendSnapshot));
-                // So that there is a next entry.
+                // This grant ensures that there is a next entry to deliver as a snapshot.
                 context.request_at(None, self.state.request(Related::GrantNew));
             }
         }
@@ -145,7 +145,7 @@ fn opens(window: Window, kind: &Kind<'_>) -> bool {
     }
 }
 
-/// Without the tap, the request that will cause an activity stands for it.
+/// Whether this request will cause the window's activity. Without the tap, the activity itself cannot be observed.
 fn is_opened_by(window: Window, request: &Request) -> bool {
     match request {
         _ if window == Window::Request => true,
@@ -210,7 +210,8 @@ impl State {
         }
     }
 
-    /// Returns whether the member gets an entry without a proposal that does not open its term.
+    /// Returns whether the member receives a reconfiguration: an entry without a proposal that is not the first of its
+    /// term.
     fn track_term(&mut self, member: MemberId, kind: &Kind<'_>) -> bool {
         let Kind::Input(MemberInput::Committed(entries)) = kind else { return false };
         let mut is_within_term = false;
