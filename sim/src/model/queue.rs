@@ -40,7 +40,7 @@ impl Queue {
         Some((Self { is_election: kind == b"election", name: name.into() }, place))
     }
 
-    /// The items of all queues among these, in key order.
+    /// The entries of `all` that belong to a queue, in key order.
     pub(crate) fn items<T>(
         all: &BTreeMap<Item, T>,
     ) -> impl Iterator<Item = (Self, Place<'_>, &Item, &T)> {

@@ -10,7 +10,7 @@ use lessor::{Item, LeaseId, LogIndex, MemberId, Request, Ttl};
 
 use super::queue::{Queue, brief};
 
-/// A client's calls run concurrently. Each has a number that is unique in the run.
+/// An event of a built-in client. A client's calls run concurrently, and each has a number that is unique in the run.
 #[derive(Debug)]
 pub enum RecipeEvent<'a> {
     Began(u64, &'a Call),
@@ -18,14 +18,14 @@ pub enum RecipeEvent<'a> {
     Queued(u64),
     /// A result, and the time since the call began on the client's clock. A guard, observation or watch has several.
     Returned(u64, &'a Outcome<'a>, Duration),
-    /// The future is dropped, or what it returned is about to be released.
+    /// The call's future was dropped, or its result is about to be released.
     Ended(u64),
     /// A running member has dropped a watch whose buffer was never full. The watch had begun at this index.
     LaggedEarly {
         member: MemberId,
         since: LogIndex,
     },
-    /// A server has refused this request of the client.
+    /// A server has rejected this request, because the client is over its quota.
     OverQuota(&'a Request),
     /// The process has ended, with all its calls.
     Exited,
@@ -48,11 +48,11 @@ pub enum Method {
     Lock(Queue),
     TryLock(Queue),
     Campaign(Queue, Item),
-    /// Or `resign`. Like the next three, it names the guard by its token.
+    /// A call of `unlock` or `resign`. Like the next three variants, it identifies the guard by its token.
     Unlock(Queue, LogIndex),
     Drop(Queue, LogIndex),
     Lost(Queue, LogIndex),
-    /// A leader waits for its observation to report it.
+    /// A leader waits until its own observation reports it as the leader.
     ObserveSelf(Queue, LogIndex),
     Leader(Queue),
     Observe(Queue),
@@ -87,7 +87,7 @@ pub struct Leader {
 /// An unfinished call of a built-in client.
 #[derive(Clone, Debug)]
 pub(crate) struct Pending {
-    /// Names the client, its call and the item that blocks it.
+    /// A description of the client, its call and the item that blocks the call.
     pub(crate) text: String,
     /// The lease of that item, or else of the call.
     pub(crate) lease: Option<LeaseId>,

@@ -92,7 +92,7 @@ impl State {
                 self.hold(&command.items, command.lease, &mut applied);
                 applied.reply = Some(self.host.apply(command));
             }
-            // Rejected.
+            // A rejected command has no effect.
             Some(
                 Command::Grant { .. }
                 | Command::Attach { .. }

@@ -163,7 +163,7 @@ pub fn named(transaction: &Transaction) -> (BTreeSet<LeaseId>, BTreeSet<Item>) {
                 items.insert(item.clone());
             }
             Change::RangeDelete(delete) => items.extend(delete.items.iter().cloned()),
-            // Their items appear in separate changes.
+            // The items of host changes appear in separate changes.
             Change::Host(..) | Change::HostState(_) => {}
         }
     }
