@@ -102,7 +102,7 @@ impl Bounds {
             // Two admin RPCs may time out first.
             Promise::MembershipChange { transfer } => secs(12).saturating_add(transfer),
             Promise::Election => secs(30) + 8 * self.election_timeout + request,
-            // Smoothing and the rate limit each pass at least half the rate a second.
+            // Smoothing and the rate limit each let through at least half of `revoke_rate` per second.
             Promise::Revoke { leases } => {
                 let backlog = secs(4 * leases as u64 / u64::from(self.revoke_rate.max(1)));
                 (secs(10) + backlog + request).saturating_add(self.retry_interval)

@@ -22,8 +22,8 @@ pub trait Checker: Send + 'static {
     #[doc(hidden)]
     const READS_HISTORY: bool = false;
 
-    /// Whether the property applies to this run; called once, at the start. A property that applies
-    /// to none of a campaign's runs does not make it vacuous.
+    /// Whether the property applies to this run; called once, at the start. A property that applies to none of a
+    /// campaign's runs does not make the campaign vacuous.
     fn applies(&self) -> bool {
         true
     }

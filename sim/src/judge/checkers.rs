@@ -51,7 +51,7 @@ impl Registry {
         new: impl Fn(&Script) -> C + Send + Sync + 'static,
     ) -> Self {
         let PropertyDef { id, title, .. } = C::PROPERTY;
-        // The capital distinguishes it from faults, marks and fingerprints such as `expectation`.
+        // The capital letter distinguishes a property ID from faults, marks and fingerprints such as `expectation`.
         assert!(
             id.starts_with(|c: char| c.is_ascii_uppercase())
                 && id.chars().all(|c| c.is_ascii_alphanumeric() || c == '-'),

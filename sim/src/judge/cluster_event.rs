@@ -15,9 +15,9 @@ pub use crate::model::recipe::RecipeEvent;
 
 #[derive(Debug)]
 pub enum ClusterEvent<'a> {
-    /// Sampled five times a second, and after each fault.
+    /// The cluster's health, sampled five times a second and after each fault.
     Health(&'a Health),
-    /// Sampled twice a second from each running member.
+    /// A running member's statistics and status, sampled twice a second.
     Sample {
         member: MemberId,
         stats: Stats,
@@ -56,7 +56,8 @@ pub enum ClusterEvent<'a> {
         leader: MemberId,
         sent: Duration,
     },
-    /// `expected` is the log's state at the backup's index. `persisted` was acknowledged before the backup began.
+    /// A store was restored from a backup. `expected` is the log's state at the backup's index. `persisted` was
+    /// acknowledged before the backup began.
     Restored {
         stored: &'a Stored,
         expected: &'a State,
@@ -67,10 +68,10 @@ pub enum ClusterEvent<'a> {
     LeftGroup {
         applied: LogIndex,
         persisted: LogIndex,
-        /// How it differs from the log; `None` if it matches at some index from `persisted` on.
+        /// How the store differs from the log; `None` if it matches at some index from `persisted` on.
         difference: Option<&'a str>,
     },
-    /// A caller has given a request to its remote client, or that client makes one on its own.
+    /// A caller has passed a request to its remote client, or that client has issued one itself.
     Called(&'a Request),
     /// A member has received a request from a remote client, and is about to send it to its engine.
     Relayed(&'a Request),
@@ -90,7 +91,7 @@ pub enum AdminCall {
     RemoveUnknown,
     AskIfRemoved,
     WrongGroup,
-    /// Succeeds if a caller from another cluster receives that reason for its rejection.
+    /// Calls as a member of another cluster, and succeeds if the rejection gives that as its reason.
     ReadRefusal,
     WrongMember,
     WrongProtocol,
@@ -132,7 +133,7 @@ pub struct Health {
 }
 
 impl Health {
-    /// Updates since when each member has been in the quorum.
+    /// Updates `since`, the time at which each current member of the quorum entered it.
     pub(crate) fn track_quorum(&self, now: Duration, since: &mut BTreeMap<MemberId, Duration>) {
         since.retain(|member, _| self.quorum.contains(member));
         for member in &self.quorum {

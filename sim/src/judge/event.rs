@@ -82,7 +82,7 @@ pub enum Kind<'a> {
     Compared {
         /// The replayed output.
         output: Option<&'a Output>,
-        /// How it differs from the recording, if it does.
+        /// How the output differs from the recording, if it does.
         differs: Option<&'a str>,
     },
 
@@ -119,7 +119,7 @@ pub enum Kind<'a> {
         met: DiskFailures,
         /// Whether bit flips were injected into the disk.
         rotten: bool,
-        /// Whether it failed while opening the store.
+        /// Whether the host failed while opening the store.
         opening: bool,
     },
     /// The member's process exited.
@@ -166,7 +166,7 @@ pub enum Kind<'a> {
     WriteFailed,
     /// The last transaction was submitted to the store a second time.
     CommittedAgain {
-        /// Whether the store rejected it.
+        /// Whether the store rejected the duplicate.
         refused: bool,
     },
     /// A subscriber received an expired batch, or a notice that it missed some.
@@ -199,7 +199,7 @@ pub enum Kind<'a> {
     },
     /// An active fault ended.
     Over {
-        /// The index of the step that injected it.
+        /// The index of the step that injected the fault.
         step: usize,
         fault: &'a Fault,
         why: OverBy,
@@ -223,7 +223,7 @@ pub enum Kind<'a> {
     ClockSet { ppm: i32, step: Option<Signed> },
     /// A clock exceeded the drift bound that clients rely on.
     ClockUnsteady {
-        /// Whether it ran ahead, which voids TTL guarantees.
+        /// Whether the clock ran ahead, which voids TTL guarantees.
         ahead: bool,
     },
     /// All faults ended for the members in `core`.
@@ -239,7 +239,7 @@ pub enum Kind<'a> {
         call: u64,
         by: Asker<'a>,
         request: &'a Request,
-        /// Whether it is a retry.
+        /// Whether the request is a retry.
         again: bool,
     },
     /// A client found no reachable member for its request.
@@ -271,7 +271,7 @@ pub enum Kind<'a> {
     /// A member with forwarding enabled responded.
     Forwards {
         request: &'a Request,
-        /// Whether it forwarded this request.
+        /// Whether the member forwarded this request.
         taken: bool,
         answer: &'a Result<Response, RequestError>,
     },
@@ -305,7 +305,7 @@ pub enum Kind<'a> {
     Expected {
         /// The actual value.
         found: &'a str,
-        /// Whether it matches the expected value.
+        /// Whether the actual value matches the expected one.
         met: bool,
         /// The lease concerned, if any.
         lease: Option<LeaseId>,
@@ -323,7 +323,7 @@ pub enum Kind<'a> {
 pub enum Asker<'a> {
     /// A step of the scenario.
     Step {
-        /// The name of its client.
+        /// The name of the step's client.
         lessee: Option<&'a str>,
         /// The member that the step addresses, if it names one.
         member: Option<MemberId>,
@@ -357,15 +357,15 @@ pub enum Disturbance {
 /// Why an active fault ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum OverBy {
-    /// Its duration elapsed.
+    /// The fault's duration elapsed.
     Time,
-    /// A `heal` step ended it.
+    /// A `heal` step ended the fault.
     Heal,
     /// The liveness phase began.
     Ending,
     /// The affected process exited.
     Process,
-    /// It had no target.
+    /// The fault had no target.
     Nothing,
 }
 

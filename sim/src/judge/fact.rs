@@ -24,7 +24,7 @@ pub enum Fact<'a> {
     /// The log committed an entry.
     Agreed {
         entry: &'a Entry,
-        /// Its effect on the model.
+        /// The entry's effect on the model.
         applied: &'a Applied,
     },
     /// The cluster was restored from a backup. The surviving entries are committed again.
@@ -52,16 +52,16 @@ pub enum Fact<'a> {
     /// A member applied an entry in memory.
     Applied {
         entry: &'a Entry,
-        /// Its effect on the model.
+        /// The entry's effect on the model.
         applied: &'a Applied,
     },
     /// A member's applied index and digest, after a start or an input.
     Stands { applied: LogIndex, digest: Digest },
     /// A member was promoted.
     Promoted {
-        /// Whether it was primary already.
+        /// Whether the member was already primary.
         again: bool,
-        /// The last entry of an earlier term, which it must have applied.
+        /// The last entry of an earlier term, which the member must have applied.
         barrier: LogIndex,
     },
     /// A member was demoted, or its process exited.
@@ -140,7 +140,7 @@ pub enum Fact<'a> {
     Left {
         call: u64,
         request: &'a Request,
-        /// Whether its outcome is unknown: it may never have been admitted.
+        /// Whether the call's outcome is unknown: the request may never have been admitted.
         unknown: bool,
     },
     /// A member relayed the leader's response to a forwarded request.
@@ -190,7 +190,7 @@ pub enum Fact<'a> {
     DataCompared { differs: bool },
     /// A member's last transaction was submitted to its store a second time.
     Repeated {
-        /// Whether the store rejected it.
+        /// Whether the store rejected the duplicate.
         refused: bool,
     },
     /// A member sent a response.
@@ -231,7 +231,7 @@ pub enum Fact<'a> {
     /// A member with forwarding enabled responded.
     Forwards {
         request: &'a Request,
-        /// Whether it forwarded this request.
+        /// Whether the member forwarded this request.
         taken: bool,
         answer: &'a Result<Response, RequestError>,
     },
@@ -259,7 +259,7 @@ pub struct End {
     pub unsettled: Vec<MemberId>,
     /// Always `None`: overdue deletions fail the run before its end.
     pub with_old_keys: Option<MemberId>,
-    /// When the last fault of that majority ended, with the operations that it delayed.
+    /// When the last fault that affected the connected majority ended, including the operations that the fault delayed.
     pub stable_since: Duration,
     /// The number of injected proposal losses.
     pub losses: u32,
@@ -275,7 +275,7 @@ pub struct End {
 #[expect(missing_docs, reason = "some fields are self-explanatory")]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Unanswered {
-    /// The member that received it.
+    /// The member that received the request.
     pub member: MemberId,
     /// Identifies the response.
     pub ticket: Ticket,
@@ -305,8 +305,8 @@ pub struct Scene<'a> {
     pub clock: Instant,
     /// Whether the host limits admitted requests to `Config::queue`, as the driver does.
     pub has_queue: bool,
-    /// The highest clock reading of this process. After a backward step, the core's time lies
-    /// between `clock` and this, since it does not see every reading.
+    /// The highest clock reading of this process. After a backward step, the core's time lies between `clock` and this,
+    /// since the core does not see every reading.
     pub latest: Instant,
     /// Leases renewed between a checkpoint reset and a revoke in the current delivery.
     pub renewed_and_gone: &'a BTreeSet<LeaseId>,

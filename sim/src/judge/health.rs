@@ -23,7 +23,7 @@ pub(crate) enum Part {
 #[derive(Debug)]
 pub(crate) struct HealthRecord {
     members: usize,
-    /// For each member its process, disk and bandwidth, then its links.
+    /// The impairments, by member: first its process, disk and bandwidth, then its outgoing links.
     parts: Vec<Impairment>,
     /// How long a member that recovers now may take to catch up.
     catch_up: Duration,

@@ -56,7 +56,8 @@ pub struct Oracle {
     committed_at: Vec<Duration>,
     /// Whether a custom checker may need [`Fact::After`] for every input.
     inspects_always: bool,
-    /// Whether it only keeps the models, which the world reads, and reports panics.
+    /// Whether the checkers are disabled, except for panics and twins. The oracle still maintains the models, which the
+    /// world reads.
     trusts_engine: bool,
     /// Whether committed entries cannot be observed.
     is_log_opaque: bool,
@@ -82,7 +83,7 @@ pub struct Oracle {
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "each function handles one group of events")]
 impl Oracle {
-    /// With `twins`, each member has a copy that must produce the same outputs.
+    /// Creates an oracle. With `twins`, each member has a copy that must produce the same outputs.
     #[must_use]
     pub fn new(config: &Configs, clocks: &Clocks, twins: bool) -> Self {
         Self {
@@ -199,7 +200,7 @@ impl Oracle {
                 let is_starting = *opening;
                 let exit =
                     Exit { error, failures: *met, is_corrupt: *rotten, uses_store, is_starting };
-                // The check of its remedy may have reported the same error.
+                // The check of the error's remedy may already have reported it.
                 if let (Err(finding), []) = (exit.check(), &self.violations[..]) {
                     self.report_violation(now, member, finding);
                 }
@@ -358,7 +359,7 @@ impl Oracle {
         self.checkers = registry.build(scenario, &mut self.checks);
     }
 
-    /// Call it before the first member opens its store.
+    /// Disables the checkers, except for panics and twins. Must be called before the first member opens its store.
     pub(crate) fn trust_engine(&mut self) {
         self.trusts_engine = true;
     }
@@ -416,7 +417,7 @@ impl Oracle {
         self.has_queue = false;
     }
 
-    /// A restore voids the guarantees given since the backup.
+    /// Restarts the model from a backup's entries. A restore voids the guarantees given since the backup.
     fn restore(&mut self, now: Duration, config: &Configs, entries: &[Entry]) {
         self.config = config.clone();
         self.checkers.handle_restore();
@@ -524,7 +525,7 @@ impl Oracle {
         if is_unchecked && !matches!(fact, Fact::Panicked { .. } | Fact::Twin { .. }) {
             return;
         }
-        // These are checked against requests, expired batches and promotions, which only the tap shows.
+        // These facts are checked against requests, expired batches and promotions, which only the tap shows.
         if self.is_tap_unused
             && matches!(
                 fact,

@@ -97,7 +97,7 @@ impl fmt::Display for Violation {
     }
 }
 
-/// The member is 0 if there is none.
+/// Serializes a missing member as 0.
 impl Serialize for Violation {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut fields = serializer.serialize_struct("Violation", 6)?;

@@ -1,11 +1,12 @@
-//! The requests that were sent to a member and are not admitted yet. A burst has tens of thousands, so nothing scans them.
+//! The requests that were sent to a member and are not admitted yet. A burst has tens of thousands, so they are
+//! indexed, not scanned.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use lessor::{LeaseId, Request};
 
-/// Requests are numbered in the order in which they were sent.
+/// The waiting requests, numbered in the order in which they were sent.
 #[derive(Debug, Default)]
 pub(crate) struct Waiting {
     sent: u64,
@@ -15,7 +16,7 @@ pub(crate) struct Waiting {
     /// The requests that cannot have been admitted in place of an identical one.
     certain: ByLease,
     certain_renews: BTreeSet<u64>,
-    /// All but the renews.
+    /// The requests that need a permit, which are all but the renews.
     needing_permits: BTreeSet<u64>,
 }
 
@@ -44,7 +45,7 @@ impl Waiting {
         self.all.insert(self.sent, Sent { call, request: request.clone(), at: now });
     }
 
-    /// Returns whether the call had a request waiting.
+    /// Removes the call's waiting requests, and returns whether there were any.
     pub(crate) fn remove_call(&mut self, call: u64) -> bool {
         let before = self.len();
         while let Some(&(_, number)) = self.by_call.range((call, 0)..=(call, u64::MAX)).next() {
@@ -53,11 +54,11 @@ impl Waiting {
         self.len() < before
     }
 
-    /// Removes the first of the identical requests, and returns its call.
+    /// Removes the oldest waiting request that equals `request`, and returns its call.
     pub(crate) fn admit(&mut self, request: &Request) -> Option<u64> {
         let number = self.identical(&self.by_lease, request).next()?;
         let call = self.all[&number].call;
-        // If it was admitted before, this is one of the others.
+        // If the oldest request was already admitted, the one admitted now is another of the identical requests.
         if !self.certain.contains(&(request.lease(), number)) {
             self.mark_ambiguous(request);
         }
@@ -65,7 +66,7 @@ impl Waiting {
         Some(call)
     }
 
-    /// It is no longer known which of the identical requests are waiting.
+    /// Records that it is no longer known which of the requests equal to `request` are still waiting.
     pub(super) fn mark_ambiguous(&mut self, request: &Request) {
         for number in Vec::from_iter(self.identical(&self.certain, request)) {
             self.certain.remove(&(request.lease(), number));

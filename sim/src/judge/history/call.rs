@@ -22,7 +22,7 @@ pub(crate) struct Interval {
     pub(crate) answered: Duration,
 }
 
-/// What was true at some instant of a call.
+/// A fact that a response proves to have been true at some instant during the call.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Evidence<'a> {
     Exists(LeaseId),
@@ -31,7 +31,7 @@ pub(crate) enum Evidence<'a> {
 }
 
 impl<'a> Call<'a> {
-    /// What the response shows, in the order in which it was true.
+    /// Returns the facts that the response proves, in the order in which they were true.
     pub(crate) fn evidence(self) -> impl Iterator<Item = Evidence<'a>> {
         use Evidence::{Exists, Holder, Missing};
         let named = self.request.lease();
@@ -79,7 +79,7 @@ impl fmt::Display for Call<'_> {
     }
 }
 
-/// The time of the response, as the trace shows it.
+/// Formats the time of the response, as the trace shows it.
 impl fmt::Display for Interval {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&text::moment(self.answered))

@@ -1,4 +1,4 @@
-//! What the clients have sent and received. It needs neither a log nor a tap, so every host has one.
+//! The history of the clients' requests and responses. It needs neither a log nor a tap, so every host has one.
 //!
 //! A request takes effect at one instant between its send and its response; without a definite
 //! response, at any later time or never. The history keeps each lease's and item's writes, and what
@@ -23,7 +23,7 @@ pub struct History {
     clocks: Clocks,
     /// Whether the host may lose everything when a process ends.
     is_volatile: bool,
-    /// By call, the latest time at which a write can take effect. A denied write has no entry.
+    /// The latest time at which each write can take effect, by call number. A denied write has no entry.
     write_ends: BTreeMap<u64, Duration>,
     leases: BTreeMap<LeaseId, LeaseHistory>,
     items: BTreeMap<Item, ItemHistory>,
@@ -38,7 +38,7 @@ pub struct History {
 
 #[derive(Default)]
 struct LeaseHistory {
-    /// Call numbers.
+    /// The call numbers of the lease's grants and revokes.
     grants: Vec<u64>,
     revokes: Vec<u64>,
     /// When a grant or renew was last sent or answered.
@@ -51,7 +51,7 @@ struct SeenLease {
     /// The first response that showed the lease.
     first: Option<Duration>,
     is_gone: bool,
-    /// How many grants without an ID have returned it.
+    /// How many grants without an ID have returned this lease.
     times_generated: u32,
     promises: Vec<(Interval, Ttl)>,
     ends: Vec<Interval>,
@@ -73,7 +73,7 @@ struct SeenItem {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ItemWrite {
     Claim(LeaseId),
-    /// Takes the item from its holder, for this lease or for none.
+    /// Moves the item from its current holder to this lease, or detaches it if there is no lease.
     Move(Option<LeaseId>),
     Detach(LeaseId),
 }
@@ -112,7 +112,7 @@ impl History {
 
     // Leases.
 
-    /// An earlier grant or renew by which the lease must exist throughout `during`.
+    /// Returns an earlier grant or renew which guarantees that the lease exists throughout `during`.
     pub(crate) fn promise(&self, id: LeaseId, during: Interval) -> Option<(Interval, Ttl)> {
         let lease = self.leases.get(&id)?;
         let now = self.clocks.of_lessees(during.answered);
@@ -131,13 +131,13 @@ impl History {
         ends.rev().copied().filter(move |end| end.precedes(during))
     }
 
-    /// Whether a grant of the lease can have taken effect after that call did.
+    /// Whether a grant of the lease can have taken effect after `call` did.
     pub(crate) fn may_be_granted_after(&self, id: LeaseId, call: Interval) -> bool {
         let grants = self.leases.get(&id).into_iter().flat_map(|lease| &lease.grants);
         self.any_may_follow(grants.copied(), call)
     }
 
-    /// How many grants without an ID have returned this one.
+    /// How many grants without a requested ID have returned `id`.
     pub(crate) fn times_generated(&self, id: LeaseId) -> u32 {
         self.leases.get(&id).map_or(0, |lease| lease.seen.times_generated)
     }
@@ -147,12 +147,13 @@ impl History {
         self.leases.get(&id).map_or(Duration::ZERO, |lease| lease.renewed_at)
     }
 
-    /// At least the number of leases that exist.
+    /// An upper bound on the number of leases that exist.
     pub(crate) fn most_leases(&self) -> usize {
         self.leases.len() + self.unnamed_grants
     }
 
-    /// The leases that responses have shown: first those not known to be gone, the last renewed first.
+    /// The leases that responses have shown. Those not known to be gone come first, and each group starts with the most
+    /// recently renewed.
     pub(crate) fn known_leases(&self) -> Vec<LeaseId> {
         let known = self.leases.iter().filter(|(_, lease)| lease.seen.first.is_some());
         let mut known: Vec<_> = known.collect();
@@ -189,13 +190,13 @@ impl History {
         earlier(self.items.get(item).map(|item| &item.seen.tokens), during)
     }
 
-    /// Whether a write can have given the item to the lease after that call took effect.
+    /// Whether a write can have given the item to the lease after `call` took effect.
     pub(crate) fn may_be_attached_after(&self, item: &Item, id: LeaseId, call: Interval) -> bool {
         let attaches = |write| write == ItemWrite::Claim(id) || write == ItemWrite::Move(Some(id));
         self.any_may_follow(self.item_writes(item, attaches), call)
     }
 
-    /// Whether a write can have taken the item from the lease after that call took effect.
+    /// Whether a write can have taken the item from the lease after `call` took effect.
     pub(crate) fn may_be_released_after(&self, item: &Item, id: LeaseId, call: Interval) -> bool {
         let releases = |write| match write {
             ItemWrite::Claim(_) => false,
@@ -205,7 +206,7 @@ impl History {
         self.any_may_follow(self.item_writes(item, releases), call)
     }
 
-    /// The items that responses have shown with a holder, the last seen first.
+    /// The items that responses have shown with a holder, most recently seen first.
     pub(crate) fn known_items(&self) -> Vec<&Item> {
         let last_seen = |history: &ItemHistory| Some(history.seen.holders.last()?.0.answered);
         let known =
@@ -298,7 +299,7 @@ impl History {
                 lease.seen.times_generated += 1;
                 keep_recent(&mut lease.seen.promises, (during, ttl));
             }
-            // It promises nothing if it may have found the lease of another grant.
+            // A `GrantOnce` guarantees nothing if it may have returned the lease of another grant.
             (Request::GrantOnce { .. }, &Response::Granted { id, .. })
                 if self.lease_mut(id).grants != [number] => {}
             (_, &Response::Granted { id, ttl, .. })
@@ -330,7 +331,7 @@ impl History {
                 let is_revoke =
                     matches!((call.request, call.answer), (Request::Revoke { .. }, Ok(_)));
                 let seen = &mut self.lease_mut(id).seen;
-                // Otherwise its first grant, whose ID no client may know, can be yet to come.
+                // Otherwise the lease's first grant, whose ID may be unknown to all clients, can still be ahead.
                 if is_revoke || seen.first.is_some_and(|first| first < call.during.sent) {
                     keep_recent(&mut seen.ends, call.during);
                     seen.is_gone = true;
@@ -343,7 +344,7 @@ impl History {
         }
     }
 
-    /// The state was lost or rolled back, so no earlier response says anything about it.
+    /// Discards all earlier responses, which say nothing about a state that was lost or rolled back.
     fn void_responses(&mut self) {
         self.last_void_call = self.last_call;
         self.leases.values_mut().for_each(|lease| lease.seen = SeenLease::default());

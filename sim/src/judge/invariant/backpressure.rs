@@ -6,7 +6,7 @@ use lessor::{Instant, MemberId};
 
 use super::{Fact, Scene};
 
-/// Since when each member has been under backpressure. It outlasts a demotion.
+/// Since when each member has been under backpressure. Backpressure outlasts a demotion.
 #[derive(Debug, Default)]
 pub(super) struct Backpressure(BTreeMap<MemberId, Instant>);
 

@@ -54,7 +54,7 @@ pub trait Invariant: Send {
     ///
     /// # Errors
     ///
-    /// The violation.
+    /// Returns the violation if the fact breaks a property.
     fn observe(
         &mut self,
         scene: &Scene<'_>,
@@ -145,7 +145,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
     ]
 }
 
-/// [`all`], configured for a run.
+/// Returns the checkers of [`all`], configured for a run.
 pub(super) fn for_run(script: &Script) -> Vec<Box<dyn Invariant>> {
     // The invariants need only the settings, not the steps.
     let settings = Scenario::from(&Script { steps: Vec::new(), ..script.clone() });

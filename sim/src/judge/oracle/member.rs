@@ -172,8 +172,8 @@ impl Oracle {
         }
     }
 
-    /// At a graceful stop, all responses must be decided, except for renews that await a revoke.
-    /// Once the engine `has_ended`, all must be sent.
+    /// Checks a graceful stop. All responses must be decided, except those to renews, which may await a revoke. Once
+    /// the engine `has_ended`, all must have been sent.
     pub(super) fn check_stop(
         &mut self,
         now: Duration,
@@ -489,8 +489,7 @@ fn differs(twin: Option<&Output>, output: &Output) -> String {
 
 /// How many responses are remembered per member.
 const RECENT_RESPONSES: usize = 256;
-/// `Lessor::check` runs after each input up to this many leases, and proportionally less often
-/// above.
+/// Up to this many leases, `Lessor::check` runs after each input. With more, it runs proportionally less often.
 const CHECKED_LEASES: usize = 8;
 /// Checking this many bytes of keys costs as much as checking a lease.
 const BYTES_PER_LEASE: usize = 64;

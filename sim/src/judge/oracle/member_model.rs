@@ -20,12 +20,12 @@ pub(super) struct MemberModel {
     /// A second member that gets the same inputs.
     pub(super) twin: Option<Member>,
     pub(super) recording: Option<MemberRecording>,
-    /// Present while the member has few leases.
+    /// The member's specification, present while the member has few leases.
     pub(super) specification: Option<Box<Specification>>,
     pub(super) metrics: ExpectedMetrics,
     /// The budget, in leases, accrued since the last `Lessor::check`.
     pub(super) unchecked: usize,
-    /// The cost that its items added to that check, in leases.
+    /// The cost that the member's items added to the last check, in leases.
     pub(super) item_cost: usize,
     /// Whether the current input is a timeout.
     pub(super) timer: bool,
@@ -33,15 +33,15 @@ pub(super) struct MemberModel {
     pub(super) spin: SpinDetector,
     /// The highest clock reading of this process.
     pub(super) latest: Instant,
-    /// The state that it has applied in memory.
+    /// The state that the member has applied in memory.
     pub(super) state: State,
     /// The log's state at the stored index.
     pub(super) durable: State,
     pub(super) store: Store,
     pub(super) primary: bool,
-    /// When it was last promoted, on its clock.
+    /// When the member was last promoted, on its clock.
     pub(super) promoted_at: Instant,
-    /// When it last granted each lease, or worked on a renew of it.
+    /// When the member last granted each lease, or processed a renew of it.
     pub(super) refreshed_at: BTreeMap<LeaseId, Instant>,
     pub(super) is_stopped: bool,
     pub(super) pending: BTreeMap<Ticket, (Duration, Instant, Request)>,
@@ -53,10 +53,10 @@ pub(super) struct MemberModel {
     pub(super) pending_changes: PendingChanges,
     /// The durable index.
     pub(super) persisted: LogIndex,
-    /// The index that its disk can recover after a power loss. A snapshot counts once an entry
-    /// follows it: a replicated log syncs the store only with its next save.
+    /// The index that the member's disk can recover after a power loss. A snapshot counts once an entry follows it: a
+    /// replicated log syncs the store only with its next save.
     pub(super) recoverable: LogIndex,
-    /// The barrier of its latest term as leader.
+    /// The barrier of the member's latest term as leader.
     pub(super) barrier: LogIndex,
     /// Leases whose checkpoint was reset in the current delivery.
     pub(super) resets: BTreeSet<LeaseId>,

@@ -14,7 +14,7 @@ pub(super) struct ExpectedMetrics {
     counters: Metrics,
     /// When the latest commit began.
     commit_began: Instant,
-    /// Whether a subscriber is full.
+    /// Whether a subscriber's buffer is full.
     has_backpressure: bool,
     /// Leases whose items the store failed to delete.
     pub(super) undeleted: usize,

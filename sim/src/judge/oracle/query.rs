@@ -1,4 +1,4 @@
-//! Queries on the oracle, and details for its violations.
+//! Queries of the oracle's state, and details that it adds to violations.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

@@ -128,8 +128,8 @@ impl MemberRecording {
                 }
             }
         }
-        // The backlog is empty after each slow turn. The next input ends a gap with a snapshot, and the one after it is
-        // recorded. Large snapshots can displace all files with inputs.
+        // The backlog is empty after each write of a slow disk. The next input ends a gap with a snapshot, and the
+        // input after that is recorded. Large snapshots can displace all files that contain inputs.
         let emptied =
             self.expected.inputs.saturating_sub(2) / SLOW_BLOCK_INPUTS * SLOW_BLOCK_INPUTS;
         let ends = [found.last, files.values().next_back().and_then(|file| start_time(file))];
@@ -159,7 +159,7 @@ fn replay_file(file: &[u8], found: &mut Summary) -> Result<(Begin, usize), &'sta
     let Some(Record::Start(start)) = reader.next() else {
         return Err("the initial state is missing");
     };
-    // A file may hold a multiple of the state, plus its last records.
+    // A file may grow to a multiple of the size of its initial state, plus its last records.
     let mut left = reader.unread();
     let mut longest = 0;
     let capacity = (usize::try_from(LIMIT).expect("it is small") / 8).max(4 * (file.len() - left));

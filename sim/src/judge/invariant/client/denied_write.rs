@@ -24,10 +24,10 @@ pub(crate) struct DeniedWrite {
     sees_expiry: bool,
 }
 
-/// What a request has in common with its entry.
+/// The fields that a write request and its log entry have in common.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Write {
-    /// Without an ID if the primary picks it.
+    /// A grant, without an ID if the primary generates it.
     Grant(Option<LeaseId>),
     Revoke(LeaseId),
     Attach(LeaseId, Vec<Item>),

@@ -36,9 +36,9 @@ struct GuardModel {
     clock: Clock,
     in_bound: bool,
     is_established: bool,
-    /// Its last clock reading, unless it has sent a renew since.
+    /// The guard's last clock reading, unless it has sent a renew since.
     last_read: Option<Instant>,
-    /// When it sent the last renew that arrived.
+    /// When the guard sent the last renew that reached its member.
     last_sent: Option<Instant>,
     /// When the next renew is due.
     next: Option<Instant>,
@@ -52,7 +52,7 @@ struct GuardModel {
     refused: Option<Duration>,
     /// Whether that response was sent immediately, so that no renew may follow.
     is_over: bool,
-    /// When its engine ended.
+    /// When the guard's engine ended.
     engine_ended: Option<Duration>,
 }
 
@@ -269,14 +269,14 @@ impl GuardModel {
         }
     }
 
-    /// The renew sent at `sent` succeeded.
+    /// Records the success of the renew that was sent at `sent`.
     fn handle_success(&mut self, scene: &Scene<'_>, sent: Instant, ttl: Ttl) {
         self.last_success = Some((sent, ttl, scene.now));
         let next = sent.saturating_add(ttl.as_duration() / 3);
         self.next = Some(next.max(self.clock.read(scene.now)));
     }
 
-    /// The guard reads its clock, and must renew if that is due.
+    /// Records a clock reading of the guard, and checks that a due renew is not late.
     fn handle_clock_read(&mut self, id: LeaseId, clock: Instant) -> Result<(), Broken> {
         self.last_read = Some(clock);
         let Some(next) = self.next.take_if(|next| *next <= clock) else { return Ok(()) };
@@ -361,7 +361,7 @@ impl GuardModel {
     }
 }
 
-/// Covers a few turns of the executor.
+/// The timing tolerance, which covers a few turns of the executor.
 const TOLERANCE: Duration = Duration::from_millis(1);
 
 #[cfg(test)]
@@ -498,7 +498,7 @@ mod tests {
 
     #[test]
     fn canary_wrong_renew_interval() {
-        // A third of 10 s after 5 s, and a tenth of it after a renew that failed.
+        // The next renew is due a third of the 10 s TTL after the one at 5 s, or a tenth of the TTL after a failed one.
         for (at, verdict) in [(8_333, Err(Property::S18)), (8_334, Ok(()))] {
             let mut history = guarded();
             history.at(at);
@@ -521,7 +521,7 @@ mod tests {
         assert_eq!(guard_event(&mut history, GuardNews::Looks), Err(Property::S18));
     }
 
-    /// For example, an earlier guard's renew that the network has delayed.
+    /// A foreign renew can be, for example, an earlier guard's renew that the network has delayed.
     #[test]
     fn foreign_renew_is_ignored() {
         let mut history = guarded();

@@ -122,7 +122,8 @@ impl Linearizability {
         self.writes.entry(done).or_default().push((at, command.clone()));
     }
 
-    /// The first index at which the response is correct; the outer `None` if it is not checked.
+    /// Returns the first index at which the response is correct: `Some(None)` if there is none, and `None` if this kind
+    /// of response is not checked.
     fn index_of(
         &self,
         request: &Request,
@@ -247,7 +248,7 @@ impl Linearizability {
         changes(versions, between).find(|at| right(self.lease(id, *at)))
     }
 
-    /// The first index at which lease `by` holds the first of the items that `id` does not hold itself.
+    /// The first index at which `by` is the holder of the first of `items` that a lease other than `id` holds.
     fn index_where_held(
         &self,
         id: LeaseId,
@@ -346,7 +347,7 @@ mod tests {
         assert_eq!(check_response(&mut history, 1_000, &lookup, &absent), Ok(Checked::Holds));
         assert_eq!(check_response(&mut history, 2_000, &lookup, &present), Ok(Checked::Holds));
         assert_eq!(check_response(&mut history, 3_000, &lookup, &absent), Err(Property::S14));
-        // Sent before the response that showed it.
+        // This lookup was sent before the response that showed the lease arrived.
         assert_eq!(check_response(&mut history, 2_000, &lookup, &absent), Ok(Checked::Holds));
     }
 

@@ -1,5 +1,5 @@
-//! S44, requested write: a member receives a remote client's write at most as often as its caller made it, and each item
-//! that enters the log was in a request.
+//! S44, requested write: a member receives a remote client's write at most as often as the caller issued it, and each
+//! item that enters the log was in a request.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::scenario::{PartName, Script};
 
 #[derive(Default)]
 pub(crate) struct RequestedWrite {
-    /// A custom host may write on its own.
+    /// False for a custom host, which may issue writes of its own.
     applies: bool,
     /// The calls that no member has received yet.
     in_flight: BTreeMap<Write, u32>,

@@ -6,7 +6,7 @@
 //!
 //! L2, lease survival: S2 holds for requests sent after the faults, whatever clocks did before.
 //!
-//! All need clock drift of at most `r` and no forward step; L2 only after the faults.
+//! All three properties need clock drift of at most `r` and no forward step; L2 needs that only after the faults.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -44,7 +44,7 @@ impl Invariant for TtlGuarantee {
                 let Some((id, ttl)) = guaranteed_by(scene.state, request, response) else {
                     return Ok(());
                 };
-                // The response may be about that lease, however often its ID has been granted since.
+                // The response may be about the revoked lease, however often its ID has been granted since.
                 if self.revoked_at.get(&id).is_some_and(|revoked| revoked > sent) {
                     return Ok(());
                 }
@@ -232,7 +232,7 @@ mod tests {
 
     #[test]
     fn canary_checkpoint_shorter_than_guarantee() {
-        // Guaranteed until 15 s.
+        // The lease is guaranteed until 15 s.
         let mut history = guaranteed_until_15_s();
         history.at(7_000);
         assert_eq!(history.try_log(2, checkpointed(7, 8_000)), Ok(Checked::Holds));

@@ -37,7 +37,7 @@ impl Administration {
             && self.health.unimpaired_since.is_some_and(|since| sent >= since + self.settling)
     }
 
-    /// A voter of a settled cluster lists the true voters, each with its address.
+    /// Checks that a voter of a settled cluster lists the actual voters, each with its address.
     fn check_roster(
         &self,
         at: MemberId,

@@ -17,7 +17,7 @@ use crate::judge::{Asker, Check, Checker, ClusterEvent, Event, Health, Kind, Pro
 use crate::model::text;
 use crate::scenario::Script;
 
-/// The latest gap in the service of a healthy majority. A new majority starts with one.
+/// The latest gap in the service of a healthy majority. A new majority starts with a gap.
 #[derive(Default)]
 struct Gap {
     began: Duration,

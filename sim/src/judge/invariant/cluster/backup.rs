@@ -1,6 +1,6 @@
-//! S27, backup: a restored store has the log's state at the backup's index, which covers all that
-//! its source had acknowledged. Its index exceeds every fencing token issued before. A store that
-//! leaves its cluster keeps all that it had acknowledged: its index, and the state at that index.
+//! S27, backup: a restored store has the log's state at the backup's index, which covers all that its source had
+//! acknowledged. The restored store's index exceeds every fencing token issued before. A store that leaves its cluster
+//! keeps all that it had acknowledged: its index, and the state at that index.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

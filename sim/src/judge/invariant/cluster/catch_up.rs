@@ -19,7 +19,8 @@ pub(crate) struct CatchUp {
     /// The size of the log up to each entry.
     offsets: BTreeMap<LogIndex, u64>,
     proposed_bytes: u64,
-    /// A snapshot up to here may be from an earlier leader, and have waited for a slow disk.
+    /// The latest leader's barrier. A snapshot up to this index may come from an earlier leader, delayed by a slow
+    /// disk.
     barrier: LogIndex,
     /// The offset of each member's last snapshot.
     installed: BTreeMap<MemberId, u64>,

@@ -17,7 +17,7 @@ pub(crate) struct Handover {
     bound: Duration,
     /// The primary of a settled cluster.
     primary: Option<MemberId>,
-    /// The member that hands over, and since when.
+    /// The member that is handing over leadership, and when it began.
     pending: Option<(MemberId, Duration)>,
 }
 

@@ -16,7 +16,7 @@ pub(crate) struct Resources {
     applies: bool,
     largest_entry: u64,
     max_log_bytes: u64,
-    /// Protocol 4 sends a snapshot as one message.
+    /// Whether a member speaks protocol 4, which sends a snapshot as one message.
     is_mixed: bool,
 }
 
@@ -66,7 +66,7 @@ impl Checker for Resources {
         let largest_message = if self.is_mixed { 0 } else { stats.largest_message };
         within([
             ("bytes in a message", largest_message, message + self.largest_entry + HEADER_BYTES),
-            // Two windows of 16 messages from its time as leader, and one from its successor.
+            // A member can hold two windows of 16 messages from its own time as leader, and one from its successor.
             (
                 "bytes of unsaved entries",
                 stats.unsaved_bytes,

@@ -1,5 +1,5 @@
-//! L16, stable leader: the leader of a settled cluster stays, however slow the followers' disks get.
-//! Renews need no disk, so they go on.
+//! L16, stable leader: the leader of a settled cluster does not step down, however slow the followers' disks get.
+//! Renews need no disk, so they continue.
 
 use std::time::Duration;
 

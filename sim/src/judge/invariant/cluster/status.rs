@@ -21,11 +21,11 @@ pub(crate) struct TruthfulStatus {
     bounds: Bounds,
     health: Health,
     term: Term,
-    /// The last entry that all members must know to be committed, and the later ones with their
+    /// The last entry that all members must know to be committed. `new_commits` has the later ones, with their commit
     /// times.
     old_commit: LogIndex,
     new_commits: VecDeque<(Duration, LogIndex)>,
-    /// Since when each member is down, or in the healthy majority.
+    /// Since when each member has been down (`down`), or in the healthy majority (`healthy`).
     down: BTreeMap<MemberId, Duration>,
     healthy: BTreeMap<MemberId, Duration>,
     /// Whether a message may arrive long after its sender has ended.

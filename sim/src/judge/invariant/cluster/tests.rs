@@ -22,7 +22,7 @@ use crate::scenario::{Fault, Script};
 const ONE: MemberId = MemberId(1);
 const TWO: MemberId = MemberId(2);
 
-/// Each method returns whether the checker fails.
+/// A checker under test. Each method returns whether the checker fails.
 struct Run<C>(C);
 
 impl<C: Checker> Run<C> {

@@ -108,8 +108,8 @@ impl Invariant for Admission {
 }
 
 impl Queue {
-    /// A request that is certainly waiting and must be admitted: any renew, or the head of the
-    /// queue if a permit is free. Also returns since when it could have been.
+    /// A request that is certainly waiting and must be admitted: any renew, or the head of the queue if a permit is
+    /// free. Also returns since when it could have been admitted.
     fn first(&self, scene: &Scene<'_>) -> Option<(&Request, Duration)> {
         let has_permit = self.admitted.len() < permits(scene);
         let renew = self.waiting.first_renew().map(|sent| (&sent.request, sent.at));
@@ -129,7 +129,7 @@ fn permits(scene: &Scene<'_>) -> usize {
 
 /// A request and a timer this close together may be reordered.
 const REORDER_WINDOW: Duration = Duration::from_millis(1);
-/// Covers a few turns of the driver.
+/// The timing tolerance, which covers a few turns of the driver.
 const TOLERANCE: Duration = Duration::from_millis(100);
 
 #[cfg(test)]

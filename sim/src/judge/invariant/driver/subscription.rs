@@ -141,7 +141,8 @@ mod tests {
     use super::*;
     use crate::judge::invariant::harness::{Checked, History, lease};
 
-    /// A subscriber is full from 1 s on. A lease expires 10 ms before its timeout, plus `after` ms.
+    /// A subscriber's buffer is full from 1 s on. A lease expires `after` ms later than 10 ms before the subscriber
+    /// timeout.
     fn missed(after: u64) -> Result<Checked, Broken> {
         let mut history = History::<Subscription>::default();
         let timeout = u64::try_from(history.config.subscriber_patience.as_millis());

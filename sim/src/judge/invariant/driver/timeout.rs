@@ -25,7 +25,7 @@ pub(crate) struct Timeout {
 #[derive(Clone, Copy, Debug)]
 struct PendingRequest {
     lease: Option<LeaseId>,
-    /// Its deadline.
+    /// The request's deadline.
     end: Instant,
 }
 
@@ -33,9 +33,9 @@ struct PendingRequest {
 #[derive(Debug, Default)]
 struct Renews {
     of: BTreeMap<Ticket, LeaseId>,
-    /// Those that wait for the revoke of their lease.
+    /// The renews that wait for the revoke of their lease.
     waiting: BTreeMap<LeaseId, BTreeSet<Ticket>>,
-    /// Those whose revoke was applied.
+    /// The waiting renews whose lease's revoke has been applied.
     due: BTreeMap<Ticket, LeaseId>,
 }
 
@@ -133,7 +133,7 @@ impl Invariant for Timeout {
                     return checks.hold(&[Property::S9d]);
                 }
             }
-            // The first has waited longest.
+            // The first pending request has waited longest.
             Fact::Stands { .. } if scene.clocks_steady => {
                 if let Some((ticket, request)) = pending.first_key_value() {
                     return check(scene, *ticket, *request);
@@ -159,7 +159,7 @@ fn check(scene: &Scene<'_>, ticket: Ticket, request: PendingRequest) -> Result<(
     Err(Broken::new(Property::S9d, what).about(lease))
 }
 
-/// Covers a timer and a few turns of the driver.
+/// The timing tolerance, which covers a timer and a few turns of the driver.
 const TOLERANCE: Duration = Duration::from_millis(100);
 
 #[cfg(test)]

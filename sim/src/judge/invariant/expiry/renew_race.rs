@@ -108,7 +108,7 @@ impl RenewRace {
         pending_since.filter(|arrived| !over(arrived)).min()
     }
 
-    /// Closes a renew, and returns its lease.
+    /// Stops tracking a renew, and returns its lease.
     fn complete(&mut self, member: MemberId, ticket: Ticket) -> Option<LeaseId> {
         let id = self.leases.remove(&(member, ticket))?;
         if let Some(pending) = self.pending.get_mut(&(member, id)) {

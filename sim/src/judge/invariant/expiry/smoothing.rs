@@ -106,8 +106,8 @@ mod tests {
         assert_eq!(promoted_with(&[10_000, 11_001]), Err(Property::S1a));
     }
 
-    /// Of 1,000 leases, due each millisecond from the tenth second on, 750 stay and the others wait for
-    /// the next second.
+    /// 1,000 leases are due one millisecond apart from 10 s on. The first 750 keep their deadlines, and the others move
+    /// to the next second.
     #[test]
     fn canary_wrong_smoothing_of_pile_up() {
         type Mutation = fn(&mut Vec<u64>);

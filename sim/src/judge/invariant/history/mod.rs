@@ -21,7 +21,7 @@ pub(crate) const HISTORY_PROPERTIES: [PropertyDef; 5] = [
     grant::ValidGrant::PROPERTY,
 ];
 
-/// The first failure, or else a pass if there is any check.
+/// Returns the first failure, or else the last check; a skip if there are no checks.
 fn all(checks: impl Iterator<Item = Check>) -> Check {
     let mut result = Check::skip();
     for check in checks {

@@ -1,6 +1,6 @@
-//! S39, lasting revoke: once a response has shown that a lease has ended, no later one shows the
-//! lease, unless a client may have granted it again. Nor does one show it with an item from before
-//! its end, or one that it has detached, unless a client may have attached that again.
+//! S39, lasting revoke: once a response has shown that a lease has ended, no later response shows the lease, unless a
+//! client may have granted it again. Nor does a response show the lease with an item that it held before its end or has
+//! detached, unless a client may have attached that item again.
 
 use lessor::{Item, LeaseId};
 

@@ -1,9 +1,9 @@
 //! L5, bounded lifetime: an unrenewed lease is revoked within `ttl + n * (extend +
 //! checkpoint_interval + bound)` under `n` leaders. A failover never adds the whole TTL again.
 //!
-//! Time counts only between entries of one term that are at most a second apart, which shows that
-//! the leader could commit, and not during subscriber backpressure, or while a starved primary
-//! falls behind in applying them. Needs steady clocks and no injected proposal loss.
+//! Time counts only between entries of one term that are at most a second apart, which shows that the leader could
+//! commit, and not during subscriber backpressure, or while a starved primary falls behind in applying entries. Needs
+//! steady clocks and no injected proposal loss.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

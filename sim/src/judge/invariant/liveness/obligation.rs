@@ -1,5 +1,5 @@
-//! What a healthy majority owes. Each obligation must be met within one bound of when it arose, or of the last fault
-//! that postponed it. The property identifies what was still pending:
+//! The work that a healthy majority must complete. Each obligation must be met within one bound of when it arose, or of
+//! the last fault that postponed it. The property identifies what was still pending:
 //!
 //! - L10, start-up and shutdown: a member is starting or stopping.
 //! - L7, leader election: there is no primary, or there is still an election after the bound.
@@ -35,7 +35,7 @@ pub(crate) struct Obligation {
     pub(crate) property: PropertyDef,
     /// When the obligation arose; for a lease, that may be in the future.
     pub(crate) since: Duration,
-    /// Completes "expected …".
+    /// The text that follows "expected" in the failure message.
     pub(crate) expected: String,
     pub(crate) member: Option<MemberId>,
     pub(crate) lease: Option<LeaseId>,
@@ -127,7 +127,7 @@ mod tests {
             EVENTUAL_EXPIRY,
             IDLE_RESOURCES,
         ]) {
-            // A fault postpones the first; the second arose later.
+            // A fault postpones the first obligation; the second arose after the fault.
             for (since, due) in [(2, 40), (25, 55)] {
                 let pending = [Obligation::new(property, secs(since), "it".to_owned())];
                 assert_eq!(id(HEALTHY.check(secs(due - 1), &pending)), None);

@@ -28,7 +28,7 @@ pub(crate) struct Calls {
     sequence: u64,
 }
 
-/// A call, until what it returned is released.
+/// A call in progress. It stays active until its result, such as a guard, is released.
 #[derive(Clone)]
 pub(crate) struct Active {
     pub(super) id: u64,
@@ -41,7 +41,7 @@ pub(crate) struct Active {
     pub(super) elapsed: Duration,
     /// Whether another caller may have detached its ticket.
     pub(super) is_evicted: bool,
-    /// Whether a quota has refused a request that may be its own.
+    /// Whether a quota has rejected a request that this call may have sent.
     pub(super) is_over_quota: bool,
 }
 
@@ -58,12 +58,12 @@ impl Calls {
         self.sessions.contains_key(&lease) && !self.history.is_revoked(lease)
     }
 
-    /// Whether nothing but the call itself can have removed its items. Others have no guarantees.
+    /// Whether nothing but the call itself can have removed its items. Only such intact calls have guarantees.
     pub(super) fn is_intact(&self, call: &Active) -> bool {
         !call.is_evicted && call.call.lease.is_some_and(|lease| self.is_live(lease))
     }
 
-    /// The other intact calls that wait for or hold a lock or election, also those of the same session.
+    /// The other intact calls that wait for or hold a lock or election, including those of the same session.
     pub(super) fn rivals(&self, own: &Active, queue: &Queue) -> impl Iterator<Item = &Active> {
         self.active.values().filter(move |other| {
             other.id != own.id
@@ -107,7 +107,8 @@ impl Calls {
 
     fn begin(&mut self, id: u64, client: &str, call: &Call, began: Moment) {
         let of_session = |other: &Active| other.call.lease == call.lease;
-        // An eviction reads the tickets at some time before it ends, and its detach names only those.
+        // An eviction reads the tickets at some time before it ends, and its detach names only the tickets that it
+        // read.
         let evicts = |other: &Active| matches!(other.call.method, Method::Evict);
         let is_evicted = self.active.values().any(|other| of_session(other) && evicts(other));
         match call.method {

@@ -12,7 +12,7 @@ use crate::model::recipe::Leader;
 #[derive(Default)]
 pub(super) struct History {
     applied: LogIndex,
-    /// Sorted by start index.
+    /// Each queue's tenures, sorted by start index.
     tenures: BTreeMap<Queue, Vec<Tenure>>,
     /// The arrival that each entry claimed, and for which lease. The entry's index may become its token.
     claims: BTreeMap<LogIndex, (Item, LeaseId)>,
@@ -62,18 +62,18 @@ impl History {
         }
     }
 
-    /// The tenures that a queue has had at some index from this one on.
+    /// The queue's tenures that include `from` or a later index.
     pub(super) fn since(&self, queue: &Queue, from: LogIndex) -> impl Iterator<Item = &Tenure> {
         self.tenures.get(queue).into_iter().flatten().filter(move |it| it.during.end > from)
     }
 
-    /// This index, and the later ones at which the queue changed, in order.
+    /// Returns `from` and the later indexes at which the queue changed, in order.
     pub(super) fn changes(&self, queue: &Queue, from: LogIndex) -> BTreeSet<LogIndex> {
         let bounds = self.since(queue, from).flat_map(|it| [it.during.start, it.during.end]);
         bounds.filter(|index| (from..OPEN).contains(index)).chain([from]).collect()
     }
 
-    /// The highest token that an attempt of this session can have got by an index.
+    /// The highest token that an attempt of this session can have received by index `by`.
     pub(super) fn last_token(&self, lease: LeaseId, by: LogIndex) -> Option<LogIndex> {
         let mut claims = self.claims.range(..=by);
         claims.rfind(|(_, (_, of))| *of == lease).map(|(index, _)| *index)
@@ -89,7 +89,8 @@ impl History {
         attempts.collect::<BTreeSet<_>>().len()
     }
 
-    /// Each leader's term: from its announcement until that or its ticket goes, or a higher token is announced.
+    /// Each leader's term: from its announcement until the announcement or its ticket is removed, or a higher token is
+    /// announced.
     pub(super) fn terms(&self, queue: &Queue) -> Vec<(Leader, Range<LogIndex>)> {
         let mut terms = Vec::<(Leader, Range<LogIndex>)>::new();
         let mut newest = None;

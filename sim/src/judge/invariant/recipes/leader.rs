@@ -61,7 +61,8 @@ impl Rule for CurrentLeader {
     }
 }
 
-/// Between two terms, a delayed copy of a claim can bring an earlier leader's items back for a moment.
+/// Whether `leader` is announced at `index`. Between two terms, a delayed duplicate of a claim can briefly restore an
+/// earlier leader's items.
 fn is_announced(
     calls: &Calls,
     queue: &Queue,

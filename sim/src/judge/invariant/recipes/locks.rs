@@ -103,7 +103,7 @@ impl Rule for Fairness {
     }
 }
 
-/// The queue and the token, if an intact call has acquired.
+/// Returns the queue and the token, if an intact call has acquired a lock or won an election.
 fn acquired<'a>(
     calls: &Calls,
     call: &'a Active,

@@ -22,11 +22,11 @@ pub(super) mod results;
 mod tests;
 pub(super) mod watch;
 
-/// One property. It starts afresh when the cluster is restored.
+/// A checker of one property. Its state is reset when the cluster is restored.
 pub(super) trait Rule: Default + Send + 'static {
     const PROPERTY: PropertyDef;
 
-    /// `calls` is the state before the result.
+    /// Checks the result of a call. `calls` is the state before that result.
     fn on_result(&mut self, calls: &Calls, call: &Active, outcome: &Outcome<'_>) -> Check;
 
     /// Called with every event but a result.
@@ -79,7 +79,7 @@ impl<R: Rule> Checker for Recipe<R> {
 
     fn on_fact(&mut self, scene: &Scene<'_>, fact: &Fact<'_>) -> Check {
         self.rule.on_fact(&self.calls, scene, fact);
-        // Not `Kind::Committed`: a crash can still take that entry from a local log.
+        // `Kind::Committed` would be too early: a crash can still remove that entry from a local log.
         if let Fact::Agreed { entry, applied } = fact {
             self.on_agreed(scene.now, entry, applied);
         }

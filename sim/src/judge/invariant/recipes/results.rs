@@ -55,14 +55,15 @@ impl Rule for JustifiedResults {
     }
 }
 
-/// `try_lock` gives way to a caller that holds the lock or came first, and to a later one only after its timeout.
+/// Whether a rival justifies the refusal of a `try_lock`. The call yields to a caller that holds the lock or arrived
+/// first, and to a later one only after its timeout.
 fn has_rival(calls: &Calls, call: &Active, queue: &Queue) -> bool {
     let queued = call.queued.filter(|_| call.elapsed < TIE_TIMEOUT).zip(call.call.lease);
     let token = queued.and_then(|(queued, lease)| calls.history.last_token(lease, queued.index));
     calls.history.attempts(queue, call.began.index, token.unwrap_or(LogIndex(u64::MAX))) > 1
 }
 
-/// What was expected instead, if nothing explains an error.
+/// Returns the expected behaviour if nothing justifies the error.
 fn missing_cause(calls: &Calls, call: &Active, error: &Error) -> Option<&'static str> {
     let method = &call.call.method;
     let lease = call.call.lease;
@@ -127,6 +128,6 @@ fn exceeded_limit(method: &Method) -> Option<Limit> {
 }
 
 const VALID: &str = "its arguments to be accepted, since they are within the limits";
-/// As documented for `Mutex::try_lock` and `Session::new`, and measured on the caller's own clock.
+/// The documented timeouts of `Mutex::try_lock` and `Session::new`, measured on the caller's own clock.
 const TIE_TIMEOUT: Duration = Duration::from_secs(1);
 const OPEN_TIMEOUT: Duration = Duration::from_secs(30);

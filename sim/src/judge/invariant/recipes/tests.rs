@@ -27,7 +27,7 @@ struct Run<R> {
 }
 
 impl<R: Rule> Run<R> {
-    /// The log is at index 2.
+    /// Opens a session for each client, which leaves the log at index 2.
     fn new() -> Self {
         let (checker, state, message) = Default::default();
         let mut run = Self { checker, state, last_call: 0, message };
@@ -76,7 +76,7 @@ impl<R: Rule> Run<R> {
         self.returns(call, outcome)
     }
 
-    /// A fact of a member with one permit.
+    /// Passes the checker a fact about a member that has one permit.
     fn fact(&mut self, secs: u64, fact: &Fact<'_>) {
         let now = Duration::from_secs(secs);
         let mut config = Config::default();

@@ -1,6 +1,6 @@
-//! S31, watch order: a watch starts with the log's holders at its index, then reports exactly the
-//! log's changes to its items, in order, until it reports a lag. Its index never falls.
-//! A member drops a watch only if its buffer is full, or for a snapshot.
+//! S31, watch order: a watch starts with the log's holders at its index, then reports exactly the log's changes to its
+//! items, in order, until it reports a lag. Its index never decreases. A member drops a watch only if its buffer is
+//! full, or for a snapshot.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

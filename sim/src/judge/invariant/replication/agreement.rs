@@ -1,6 +1,6 @@
-//! S5, agreement: members at the same index have applied the same entries and have equal digests. A
-//! term has one leader, which has all that was committed before, and entries arrive without gaps. A standalone member restarts in a new
-//! term.
+//! S5, agreement: members at the same index have applied the same entries and have equal digests. A term has one
+//! leader, which has every entry committed before that term, and entries arrive without gaps. A standalone member
+//! restarts in a new term.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
 //! S7, no resurrection: a member neither expires nor finds a revoked lease, unless it is granted
 //! again.
 //!
-//! S9a, no renew after revoke: nor does it renew the lease.
+//! S9a, no renew after revoke: a member does not renew a revoked lease either.
 
 use lessor::{Request, Response};
 

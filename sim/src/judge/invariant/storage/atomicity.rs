@@ -5,8 +5,8 @@
 //!
 //! S4b, recovery: a member recovers exactly the log's state at its stored index.
 //!
-//! S4d, corruption detection: a store with flipped bits is rejected unless its content is intact,
-//! and a member does not run on an unreadable store. The others need a disk without corruption.
+//! S4d, corruption detection: a store with flipped bits is rejected unless its content is intact, and a member does not
+//! run on an unreadable store. The other properties here need a disk without corruption.
 
 use std::collections::{BTreeMap, BTreeSet};
 
