@@ -24,7 +24,8 @@ use crate::model::text;
 use crate::scenario::PartName;
 
 impl World {
-    /// Whether the run goes on past its duration. An application's invariants know nothing of probes.
+    /// Whether an audit follows the run's duration. A user's application gets none, because its invariants do not allow
+    /// for the probes.
     pub(super) fn has_audit(&self) -> bool {
         self.scenario.ending.is_some() && !self.clients.are_of_user()
     }
@@ -40,7 +41,7 @@ impl World {
     fn check_overdue(&mut self) {
         self.update_health();
         let members = self.healthy_quorum();
-        // Without an ending, nothing holds an election on the modelled log.
+        // Without an ending, the modelled log need not hold an election, so a missing primary is no violation.
         let is_led = self.primary().is_some() || self.scenario.ending.is_some();
         let since = self.health.healthy_since(&members).filter(|_| is_led && !members.is_empty());
         let healthy = since.map(|since| Healthy { since, bound: self.recovery_bound() });
@@ -58,7 +59,7 @@ impl World {
         let members = self.audited_members();
         let absent = self.members().filter(|member| !self.is_in_core_and_intact(*member));
         let voters = members.iter().filter(|member| self.deployment.voters().contains(member));
-        // Only faults excuse: the cluster must refuse a removal that would cost it its majority.
+        // Only faults excuse a lost quorum: the cluster must refuse a removal that would cost it its majority.
         if voters.count() + self.deployment.leaving_after_loss() <= absent.count() {
             return self.end_unchecked("no majority is left");
         }
@@ -72,7 +73,7 @@ impl World {
         self.agenda.plan(self.now(), Due::Audit);
     }
 
-    /// Returns false if the probes have already run.
+    /// Starts the probes. Returns false if they have already run.
     fn start_probes(&mut self, members: &[MemberId]) -> bool {
         let now = self.now();
         let has_watch = self.observers.sees(Unseen::Handle);
@@ -119,7 +120,8 @@ impl World {
         self.agenda.plan(next_poll, Due::Audit);
     }
 
-    /// Fails if a log elects a leader long after the last fault. The world itself elects those of the modelled log.
+    /// Fails the run if a log elects a leader long after the last fault. The modelled log is exempt, because the world
+    /// holds its elections.
     pub(super) fn check_election(&mut self, leader: MemberId) {
         if self.allows_faults() || self.scenario.log_name == PartName::MODELLED {
             return;
@@ -151,7 +153,7 @@ impl World {
         }
     }
 
-    /// The watch of a probe reports the holder of its item.
+    /// Records the holder of a probe's item, as the probe's watch reports it.
     pub(crate) fn probe_watched(&mut self, number: usize, holder: Option<LeaseId>) {
         if self.run.audit_mut().is_some_and(|audit| audit.handle_watch(number, holder)) {
             self.agenda.plan(self.now(), Due::Probe(number));

@@ -10,7 +10,7 @@ use crate::judge::{End, Exchange, Kind, OverBy};
 use crate::scenario::{DELAYS, Fault, FaultKind};
 
 impl World {
-    /// The members that are healthy from the ending on; all of them if there is none.
+    /// The members that are healthy from the ending on; all members if the scenario has no ending.
     pub(super) fn core(&self) -> Vec<MemberId> {
         self.members().filter(|member| self.is_in_core(*member)).collect()
     }
@@ -60,7 +60,7 @@ impl World {
                 self.emit(None, Kind::Ordered { step, fault: &fault });
                 self.faults.active_mut().begin(step, fault);
                 self.faults.count_injected(FaultKind::Isolate, 1);
-                // It may have been the leader.
+                // The isolated member may have been the leader.
                 self.health.record_mut().disturb(self.run.now());
             }
         }
@@ -77,7 +77,7 @@ impl World {
         }
     }
 
-    /// A member's process has ended: in the ending, one of the core is started again.
+    /// Restarts a member of the core whose process has exited after the faults ended.
     pub(super) fn revive(&mut self, member: MemberId) {
         let ending = !self.allows_faults() && self.core().contains(&member);
         if ending && !self.machines.is_started(member) {

@@ -130,7 +130,7 @@ impl World {
         }
     }
 
-    /// Call it before the ending disarms them.
+    /// Reports the armed faults that never fired. Call it before the ending disarms them.
     pub(super) fn report_unfired_faults(&mut self) {
         for step in self.machines.ids().filter_map(|id| self.machines.storage(id).pending_crash()) {
             let location = self.steps.location(step);

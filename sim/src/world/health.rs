@@ -13,7 +13,7 @@ use crate::scenario::FaultKind;
 use crate::scenario::operation::{DisruptionKind, Impaired};
 
 impl World {
-    /// Call it after each change of the active faults.
+    /// Updates the health record. Call it after each change of the active faults.
     pub(super) fn update_health(&mut self) {
         let members: Vec<_> = self.members().collect();
         for part in parts_of(&members) {
@@ -69,7 +69,8 @@ impl World {
         match part {
             Part::Process(member) => {
                 let process = self.machines.process(member);
-                // A process that ends without a fault or a request to stop is a violation.
+                // A process that is down counts as faulty, because an exit without a fault or a request to stop is a
+                // violation in itself.
                 !process.is_started()
                     || process.is_failing()
                     || process.is_paused()
@@ -140,14 +141,14 @@ impl World {
                     .is_some_and(|state| state.applied.0 > 0);
             voters.contains(member) || self.deployment.changing().contains(member) && has_state
         };
-        // A leader hands over if its disk hangs, provided that it runs and reaches the quorum.
+        // A leader transfers its leadership if its disk hangs, provided that it runs and reaches the quorum.
         let hands_over = |leader: MemberId| {
             let connected_since =
                 self.health.record().connected_since(&[&quorum[..], &[leader]].concat());
             self.machines.storage(leader).hung_until() > self.now()
                 && connected_since.is_some_and(|since| since <= self.now())
         };
-        // Raft keeps a leader that is merely slow, or reaches only some.
+        // Raft keeps a leader that is merely slow, or that reaches only some of its peers.
         let is_degraded = |leader: MemberId| {
             !quorum.contains(&leader)
                 && !hands_over(leader)

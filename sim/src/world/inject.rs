@@ -345,7 +345,7 @@ impl World {
         HasEffect::Later
     }
 
-    /// The same for a fault that must be applied to links, disks or clocks at once.
+    /// As `activate`, for a fault that must be applied to links, disks or clocks at once.
     fn activate_now(
         &mut self,
         step: usize,

@@ -11,7 +11,7 @@ use crate::scenario::operation::{Activity, Disruption, Impaired, Operation, Proc
 use crate::scenario::{Fault, Injection, Instruction, PartName, Span};
 
 enum Started {
-    /// With whether it had an effect.
+    /// The operation is complete. The flag says whether it had an effect.
     Done(bool),
     Running(Box<dyn Injector>),
 }
@@ -89,7 +89,7 @@ impl World {
                 let until = span.map_or(Duration::MAX, |span| self.now().saturating_add(span.0));
                 self.clients.imitate(behaviour, until);
             }
-            // The client that plays the operator reads these from the scenario.
+            // The client that plays the operator reads its episodes from the scenario.
             Procedure::OperatorEpisode { .. } => return Started::Done(self.clients.are_of_user()),
             Procedure::Mistakes {} => self.agenda.push_action(HostAction::MakeMistakes(member)),
             Procedure::Rebuild(how) => self.agenda.push_action(HostAction::Rebuild { member, how }),
@@ -152,13 +152,13 @@ impl World {
         span.map_or(Duration::MAX, |span| self.now().saturating_add(span.0))
     }
 
-    /// Returns whether the scenario can have it.
+    /// Schedules an action as a new step. Returns false if the action is invalid in this scenario.
     fn add_step(&mut self, parent: usize, action: Instruction) -> bool {
         let added = self.steps.add(self.now(), &self.scenario, parent, action);
         added.map(|step| self.agenda.plan_and_wake(self.run.now(), Due::Step(step))).is_some()
     }
 
-    /// Returns whether it applies to this run.
+    /// Applies an injector's effect. Returns false if the effect is not applicable.
     fn apply_effect(&mut self, member: MemberId, effect: &Effect) -> bool {
         match effect {
             Effect::SendSnapshot => {

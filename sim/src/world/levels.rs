@@ -12,14 +12,14 @@ impl World {
         self.levels.set(self.run.now(), owner, resource, count);
     }
 
-    /// A Raft member takes part in so many snapshot transfers, and has so many connections of clients.
+    /// Records a Raft member's numbers of snapshot transfers and client connections.
     pub(crate) fn sample_levels(&mut self, member: MemberId, snapshots: usize, connections: usize) {
         self.set_member_level(member, Resource::Snapshots, snapshots);
         let unused = connections.saturating_sub(self.clients.running());
         self.set_member_level(member, Resource::Connections, unused);
     }
 
-    /// A remote client holds so many calls.
+    /// Records a remote client's number of calls in flight.
     pub(crate) fn client_holds(&mut self, client: usize, calls: usize) {
         let owner = Owner::Client(client, self.clients[client].starts());
         self.levels.set(self.run.now(), owner, Resource::Calls, calls);

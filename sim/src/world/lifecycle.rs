@@ -39,7 +39,7 @@ impl World {
         self.agenda.push_action(HostAction::Boot(member));
     }
 
-    /// A member serves requests.
+    /// Records that a member has begun to serve requests.
     pub(crate) fn booted(&mut self, member: MemberId) {
         self.machines.process_mut(member).serve();
         self.start_server(member);
@@ -59,7 +59,8 @@ impl World {
         self.update_health();
     }
 
-    /// A host of the bare core handles instants itself, and must not rely on those of an earlier process.
+    /// Gives a member's clock a new epoch. A host of the bare core handles instants itself, and must not rely on those
+    /// of an earlier process.
     fn reset_clock(&mut self, member: MemberId) {
         let reading = self.machines.reset_clock(self.now(), member);
         let ppm = self.clock(member).ppm();
@@ -135,7 +136,7 @@ impl World {
                 self.emit(Some(member), Kind::EndsWrongly("it ended without being asked to"));
             }
             Ok(()) => self.emit(Some(member), Kind::Stopped),
-            // Its log has failed, or its peers have detected that it lost its log.
+            // The error is expected: the member's log has failed, or its peers have detected that it lost its log.
             Err(_) if log_fails || self.machines.storage(member).has_lost_log() => {}
             Err(error) => self.failed(member, &error),
         }
@@ -176,7 +177,7 @@ impl World {
         }
     }
 
-    /// A member's process ends at once, and so does a commit that an aborted engine has left behind.
+    /// Kills a member's process, and cancels any commit that an aborted engine has left in flight.
     pub(super) fn end_process(&mut self, member: MemberId) {
         self.machines.storage(member).detach_process();
         self.machines.cancel_work(member);
@@ -191,10 +192,10 @@ impl World {
         self.machines.storage(member).disk().power_is_off()
     }
 
-    /// A member's machine has lost its power.
+    /// Handles a power cut of a member's machine.
     pub(crate) fn power_lost(&mut self, member: MemberId) {
         if self.is_dead(member) {
-            // It also ends a commit that an aborted engine left behind.
+            // The power cut also ends a commit that an aborted engine left in flight.
             return self.machines.cancel_work(member);
         }
         self.emit_disk_operations(member);
@@ -223,5 +224,5 @@ impl World {
     }
 }
 
-/// After this time a member of the core that ended is started again.
+/// The delay before a member of the core that has exited is restarted.
 const RESTART_DELAY: Duration = Duration::from_millis(500);

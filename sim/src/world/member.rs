@@ -75,14 +75,14 @@ impl World {
 
     /// Checks a member's metrics, when it is idle or its engine has exited.
     pub(super) fn check_metrics(&mut self, member: MemberId, shown: Option<&Metrics>, ended: bool) {
-        // Without a tap there is nothing to compare them with.
+        // Without a tap there is nothing to compare the metrics with.
         if let Some(shown) = shown.filter(|_| self.observers.sees(Unseen::Inside)) {
             let clock = self.clock(member).read(self.now());
             self.observers.oracle_mut().shows(self.run.now(), member, clock, shown, ended);
         }
     }
 
-    /// A member's host serves without a driver's handle.
+    /// Records that a member's host serves requests without a driver's handle.
     pub(crate) fn has_no_handle(&mut self) {
         self.observers.hide_handle();
     }

@@ -150,7 +150,7 @@ impl World {
                 return Some(UNREACHABLE_DELAY);
             }
             None if !self.clients.held_for(self.now(), from, to).is_zero() => return None,
-            // A `delay` fault waits for a request.
+            // The SYN must not use up a `delay` fault, which waits for a request.
             None if to.member().is_some() => self.clients.latency(self.run.now(), from, to),
             None => self.client_transmits(from, to),
         };
@@ -175,7 +175,7 @@ impl World {
         if (from.member().is_some_and(was_reset) || to.member().is_some_and(was_reset))
             && !self.clients.is_half_open(pipe)
         {
-            // In the middle of a frame.
+            // Break the connection in the middle of a frame.
             count = count.div_ceil(2);
             pipe.reset(self.now());
             // An idle connection breaks long after the fault.
@@ -193,7 +193,7 @@ impl World {
         Written::Bytes(count)
     }
 
-    /// Returns the segment with its latency.
+    /// Sends a segment between two members, subject to the faults of their link. Returns it with its latency.
     fn send_segment(&mut self, content: Content) -> (Duration, Segment) {
         let (packet, link) = self.route(content);
         let from = packet.from();
@@ -209,7 +209,8 @@ impl World {
             is_noisy = true;
         }
         if link.blocked {
-            // An injector's block ends with its callback, so a read would not notice it.
+            // An injector blocks the link only during its callback, so `read_stream` would not notice. Delay the
+            // segment instead.
             let is_lasting = self.faults.active().link(from, to).blocked;
             delay += RETRANSMISSION_TIMEOUT * if is_lasting { 1 } else { 1 << MAX_RETRANSMISSIONS };
         }
@@ -268,7 +269,8 @@ impl World {
         }
     }
 
-    /// The writer is gone. A machine without power sends no FIN, which leaves the connection half-open.
+    /// Closes a stream whose writer is gone. A machine without power sends no FIN, which leaves the connection
+    /// half-open.
     pub(crate) fn close_stream(&mut self, pipe: &mut Pipe) {
         let (from, to) = pipe.ends();
         let now = self.now();
@@ -316,8 +318,8 @@ fn into_segment(Packet { number, content }: Packet) -> Segment {
     Segment { number, bytes }
 }
 
-/// Slows a disconnected client that retries without backoff.
+/// How long a disconnected client's connection attempt takes to fail. It slows a client that retries without backoff.
 const UNREACHABLE_DELAY: Duration = Duration::from_millis(100);
 const RETRANSMISSION_TIMEOUT: Duration = Duration::from_millis(200);
-/// Together they outlast the transport's idle timeout.
+/// The most retransmissions of one segment. Their delays together exceed the transport's idle timeout.
 const MAX_RETRANSMISSIONS: u32 = 5;

@@ -281,7 +281,7 @@ impl World {
         self.agenda.poll_action()
     }
 
-    /// Whether the run is over or has a violation, after which nothing would prove anything.
+    /// Whether the run is over or has a violation. Checks after a violation would prove nothing.
     pub(crate) fn has_ended(&self) -> bool {
         self.run.phase() == Phase::Over || !self.observers.oracle().violations().is_empty()
     }
@@ -318,7 +318,7 @@ impl World {
         self.emit_event(&Event { now: self.now(), member, clock, kind });
     }
 
-    /// The same, with a given reading of the member's clock.
+    /// As `emit`, with a given reading of the member's clock.
     fn emit_at(&mut self, clock: Instant, member: MemberId, kind: Kind<'_>) {
         self.emit_event(&Event { now: self.now(), member: Some(member), clock, kind });
     }

@@ -1,4 +1,4 @@
-//! Says what is still pending.
+//! Lists the obligations that are still pending.
 
 use std::time::Duration;
 
@@ -14,7 +14,8 @@ use crate::model::recipe::Pending;
 use crate::model::text;
 
 impl World {
-    /// What these members owe, causes before their effects. Of the requests, entries and leases, it lists the oldest.
+    /// The pending obligations of these members, causes before their effects. Only the oldest request, entry and lease
+    /// are listed.
     pub(super) fn obligations(&self, members: &[MemberId]) -> Vec<Obligation> {
         let mut pending = Vec::new();
         pending.extend(members.iter().filter_map(|member| self.unfinished_transition(*member)));
@@ -81,7 +82,8 @@ impl World {
         })
     }
 
-    /// A client that has died blocks the others until its lease expires.
+    /// The obligation of the built-in clients to finish. It allows for a dead client, which blocks the others until its
+    /// lease expires.
     fn unfinished_recipe(&self, primary: MemberId) -> Option<Obligation> {
         let recipes = self.clients.recipes()?;
         let state = self.observers.oracle().agreed_state();
@@ -96,7 +98,7 @@ impl World {
         )
     }
 
-    /// When a member's clock showed this, or will, at its present rate.
+    /// The true time at which a member's clock shows this reading, assuming its present rate.
     fn true_time(&self, member: MemberId, reading: lessor::Instant) -> Duration {
         let shown = self.clock(member).read(self.now());
         let ahead = self.now().saturating_add(reading.saturating_since(shown));

@@ -19,7 +19,7 @@ pub(crate) struct Restored {
     pub(crate) file: Vec<u8>,
     pub(crate) stored: Stored,
     pub(crate) data: Option<HostData>,
-    /// `None` after `leave_group`.
+    /// The index of the backup; `None` if the store comes from `leave_group`.
     pub(crate) backup_index: Option<LogIndex>,
     /// The source's applied index when the copy was requested.
     pub(crate) persisted: LogIndex,
@@ -42,7 +42,7 @@ impl World {
         self.scenario.deployment.linger && is_unimpaired && self.allows_faults()
     }
 
-    /// Returns the present time. The call is pending until that is dropped.
+    /// Begins an operator's call, and returns its start time. The call is pending until the returned `Arc` is dropped.
     pub(crate) fn operator_calls(&mut self) -> Arc<Duration> {
         self.deployment.begin_call(self.run.now())
     }
@@ -73,7 +73,7 @@ impl World {
         self.conditions(member).any(|it| matches!(it, Disruption::FullSpool {}))
     }
 
-    /// In bytes per second and connection.
+    /// A member's bandwidth, in bytes per second for each connection.
     pub(super) fn bandwidth(&self, member: MemberId) -> u32 {
         let limit = |it: &Disruption| {
             let Disruption::Throttle { bytes_per_second } = it else { return None };
@@ -94,7 +94,7 @@ impl World {
     ) -> HasEffect {
         let mut after = Duration::ZERO;
         let mut words = "its removal is requested";
-        // docs/operate/cluster.md says when peers can tell.
+        // docs/operate/cluster.md says when peers can detect an empty or outdated store.
         if gets_copy && !self.machines.peers_detect_rollback(member)
             || loses_disk
                 && !self.machines.peers_detect_empty_store(member, self.deployment.voters())
@@ -164,7 +164,8 @@ impl World {
         self.observers.oracle().restored_at()
     }
 
-    /// The first store to open after a restore defines the log. An empty one waits for a restored one that may yet open.
+    /// Whether a member must wait before it opens its store. The first store to open after a restore defines the log,
+    /// so an empty store waits while a restored one may still open.
     pub(crate) fn awaits_restore(&self, member: MemberId) -> bool {
         let has = |member, disk| self.machines.storage(member).exchanged() == Some(disk);
         let may_open = |other: &MemberId| self.allows_faults() || self.is_in_core(*other);

@@ -11,7 +11,7 @@ use super::parts::calls::Caller;
 use super::parts::read_back::ReadBack;
 
 impl World {
-    /// Returns false if it has already run.
+    /// Starts the read-back. Returns false if it has already run.
     pub(super) fn start_read_back(&mut self, members: &[MemberId]) -> bool {
         if self.run.audit().is_none_or(Audit::has_read_back) {
             return false;
@@ -51,8 +51,8 @@ impl World {
         }
     }
 
-    /// When a lease is due for all that clients know: a TTL after its last renew, or after the promotion that any fault
-    /// may have caused.
+    /// When a lease is due, as far as clients can know: a TTL after its last renew, or after the promotion that any
+    /// fault may have caused.
     fn due(&self, id: LeaseId, ttl: Ttl) -> Duration {
         let healthy = self.health.healthy_since(&self.audited_members()).unwrap_or(self.now());
         let promoted = healthy.saturating_add(self.scenario.config.slowest().extend);
@@ -61,7 +61,7 @@ impl World {
     }
 }
 
-/// Of leases, and of items.
+/// The most leases that the read-back reads, and likewise the most items.
 const MOST_READS: usize = 256;
-/// For an unrenewed lease to become due.
+/// The longest that the read-back waits for an unrenewed lease to become due.
 const LONGEST_WAIT: Duration = Duration::from_secs(60);

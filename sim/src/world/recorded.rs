@@ -27,7 +27,7 @@ use crate::scenario::{Fault, MemberClock, Script};
 #[derive(Clone, Debug)]
 pub struct Recording {
     name: String,
-    /// Each with its name, in order.
+    /// The name and the contents of each file, oldest first.
     files: Vec<(String, Vec<u8>)>,
 }
 
@@ -41,9 +41,9 @@ pub(crate) struct Recorded {
     clock: Clock,
     member: Option<Member>,
     primary: bool,
-    /// The time of day at which it began.
+    /// The wall-clock time at which the recording began.
     began: Duration,
-    /// The state that its log has committed, as far as the recording shows.
+    /// The state that the member's log has committed, as far as the recording shows.
     agreed: State,
     term: Term,
     /// The modelled host's reply to each command that awaits its response.
@@ -252,7 +252,7 @@ impl Recorded {
         self.emit(Some(MEMBER), clock, Kind::Restarted);
     }
 
-    /// The recording resumes after a gap. From here on only its outputs are compared.
+    /// Resumes the replay after a gap in the recording. From here on only the member's outputs are compared.
     fn joined(&mut self, start: Start, why: &str) {
         let Start { version, now, member, .. } = start;
         self.check_version(&version);
@@ -272,7 +272,7 @@ impl Recorded {
         let applied = member.applied();
         let snapshot = member.lessor().snapshot();
         if applied < self.agreed.applied {
-            // Entries that its store lacks are committed again, or never were.
+            // The entries that the store lacks will be committed again, or were never committed.
             self.agreed = State::default();
             for entry in self.bridge(applied, &snapshot) {
                 self.agreed.apply(&entry);
@@ -449,7 +449,7 @@ impl Recorded {
         self.emit(Some(MEMBER), now, Kind::Compared { output, differs });
     }
 
-    /// Entries for what the log has committed meanwhile, which was not recorded.
+    /// Synthesizes entries for what the log committed while nothing was recorded.
     fn bridge(&self, applied: LogIndex, to: &Snapshot) -> Vec<Entry> {
         bridge(&self.agreed, self.term, applied, to, None)
     }
@@ -493,7 +493,7 @@ impl Recorded {
     }
 }
 
-/// The state in which a file's start must match the replay of the previous file.
+/// The part of a member's state that must match between a file's start and the replay of the previous file.
 #[derive(PartialEq, Eq)]
 struct Summary {
     applied: LogIndex,
@@ -572,7 +572,7 @@ pub(super) fn bridge(
     }
     let first = from.applied.0 + 1;
     let entry = |(index, command): (u64, Command)| {
-        // No proposal of the engine has such a number.
+        // No proposal of the engine has such a high sequence number.
         let proposal = Some(Proposal { term, sequence: u64::MAX - index, command });
         Entry { index: LogIndex(index), term, proposal }
     };
@@ -584,7 +584,7 @@ pub(super) fn bridge(
     entries
 }
 
-/// Items with their holders, by holder.
+/// Groups items by the lease that holds them.
 fn by_lease<'a>(
     items: impl Iterator<Item = (&'a Item, &'a LeaseId)>,
 ) -> impl Iterator<Item = (LeaseId, Vec<Item>)> {

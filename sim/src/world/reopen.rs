@@ -107,7 +107,8 @@ impl World {
         Ok(Some(log))
     }
 
-    /// A member has the last committed entry and the true voters, or else no majority would vote for it.
+    /// Checks that a member has the last committed entry and the true voters, or else that no majority would vote for
+    /// it.
     fn verify_candidate(
         &self,
         member: MemberId,

@@ -184,7 +184,7 @@ impl World {
         self.log.leader().filter(|leader| self.observers.oracle().is_primary(*leader))
     }
 
-    /// Whether a member leads a majority that it reaches.
+    /// Whether there is a leader that reaches a majority, and that no connected peer would depose.
     fn is_led(&self) -> bool {
         self.log.leader().is_some_and(|leader| self.can_lead(leader) && !self.is_outdated(leader))
     }
@@ -196,7 +196,7 @@ impl World {
         self.machines.members().any(|peer| is_ahead(peer) && self.are_connected(leader, peer))
     }
 
-    /// Whether a member runs and reaches a majority of those that run.
+    /// Whether a member runs and reaches a majority of the group.
     pub(super) fn can_lead(&self, member: MemberId) -> bool {
         let heard = || self.machines.members().filter(|other| self.are_connected(member, *other));
         self.are_connected(member, member) && 2 * heard().count() > self.machines.len()

@@ -56,7 +56,7 @@ impl World {
             .collect()
     }
 
-    /// The properties never judged, the marks never reached, and the faults never seen to have an effect.
+    /// The properties never checked, the marks never reached, and the faults never seen to have an effect.
     fn unobserved(&self, report: &Report) -> impl Iterator<Item = &'static str> {
         let properties = self.observers.oracle().judged().by_id();
         let marks = MARKS.iter().map(|(_, name, _)| *name).zip(report.marks.iter().copied());

@@ -93,8 +93,8 @@ impl World {
         let Some(pending) = self.calls.get(call) else { return };
         let process = self.machines.process(pending.member);
         let died = !process.is_up() || process.number() != pending.process;
-        // A process that dies within a poll runs on until it yields. If it responds then, the crash takes the responses
-        // of that poll with it, as it would take those in a socket's buffer.
+        // A process that is killed within a poll runs on until it yields. If it responds then, all responses of that
+        // poll are lost, as a crash would lose those in a socket's buffer.
         let answer = answer.filter(|_| !process.has_responded_late(pending.process));
         let is_lost = answer.is_some()
             && !died
@@ -195,7 +195,7 @@ impl World {
                 self.cancel_guard(number);
                 self.plan_herd_client(number, next.and_then(|next| next.at));
             }
-            // It has its own timer.
+            // A client has its own timer, and the other two have no timeout.
             Caller::Client(..) | Caller::Operator | Caller::Expect(_) => {}
             Caller::Server(client, id) => {
                 self.server_answered(client, id, &request, Err(RequestError::Unknown));
@@ -247,7 +247,7 @@ impl World {
         }
     }
 
-    /// If members forward, requests go to each in turn.
+    /// Picks each member in turn, if the members forward requests to the leader.
     fn round_robin(&self) -> Option<MemberId> {
         let members = u64::from(self.scenario.members);
         let last = MemberId(self.calls.last_id() % members + 1);
@@ -281,7 +281,7 @@ impl World {
             Caller::Step(step) => self.steps.timeout(step),
             Caller::Herd(number) => Some(self.herds.client(number).patience()),
             Caller::Client(..) | Caller::Probe(_) | Caller::ReadBack => Some(self.client_timeout()),
-            // Only for what a fault has dropped, so it outlasts the member's own.
+            // This timeout is only for messages that a fault has dropped, so it exceeds the member's request timeout.
             Caller::Server(..) => Some(
                 self.scenario
                     .config
@@ -308,7 +308,7 @@ impl World {
 
     // Forwarding.
 
-    /// A call is handed to the forwarding RPC. Returns the time.
+    /// Records that a call is handed to the forwarding RPC. Returns the current time.
     pub(crate) fn forwarding_begins(&mut self, call: u64, leader: MemberId) -> Duration {
         self.calls.forward(call, Some(leader));
         self.now()
@@ -374,7 +374,7 @@ impl World {
         Some(HostAction::KeepAlive { call, member, lease, client: number })
     }
 
-    /// Returns whether a herd's client has a guard. One that has vanished drops it.
+    /// Returns whether a herd's client has a guard. A client that has vanished then drops it.
     fn poll_guard(&mut self, number: usize) -> bool {
         let has_guard = self.herds.has_guard(number);
         if let Some(call) = self.herds.drop_guard_if_vanished(self.now(), number) {
@@ -423,7 +423,7 @@ fn next_page(request: &Request, answer: &Result<Response, RequestError>) -> Opti
     Some(Request::Leases { order, after: Some(after), limit: 2 * limit })
 }
 
-/// Few leases have a longer one.
+/// The longest TTL that a listing assumes. Few leases have a longer one.
 const LONGEST_TTL: Duration = Duration::from_secs(60);
 
 #[cfg(test)]

@@ -26,7 +26,7 @@ impl World {
         self.disk(member)
     }
 
-    /// Whether the host writes to its disk without the scenario's store, if at all.
+    /// Whether the host does not use the scenario's store, so that anything on its disk is in files of its own.
     pub(crate) fn has_own_files(&self) -> bool {
         !self.observers.oracle().uses_store()
     }
@@ -164,7 +164,7 @@ impl World {
         held
     }
 
-    /// Blocking work has begun on a member's machine, or has ended. It outlives an aborted engine.
+    /// Records that blocking work has begun or ended on a member's machine. Such work outlives an aborted engine.
     pub(crate) fn blocked(&mut self, member: MemberId, process: u64, begins: bool) {
         // A dead member's engine is about to be killed with its process, and does not know it yet.
         if begins && !self.is_dead(member) {
@@ -226,5 +226,5 @@ impl World {
     }
 }
 
-/// A disk operation that takes this long is a failure that the cluster must route around.
+/// A disk operation that takes this long counts as a hang, which the cluster must route around.
 const HANG: Duration = Duration::from_secs(5);

@@ -36,7 +36,7 @@ impl World {
         (state.is_up() && !self.has_ended()).then(|| state.pause_left(self.now()))
     }
 
-    /// The running member that serves a client. A refused connection makes it try the next.
+    /// Returns the running member that serves a client. If its member is down, the client first tries the next one.
     pub(crate) fn client_member(&mut self, client: usize) -> Option<MemberId> {
         let member = self.clients[client].member();
         if !self.machines.is_up(member) {
@@ -45,7 +45,7 @@ impl World {
         Some(self.clients[client].member()).filter(|member| self.machines.is_up(*member))
     }
 
-    /// Returns the number under which the response comes.
+    /// Sends a client's request. Returns the request ID, which the response carries.
     pub(crate) fn client_sends(&mut self, client: usize, request: Request) -> u64 {
         self.client_requests(client, &request);
         let (id, latency) = self.clients.send(self.now(), client, &request);
@@ -62,7 +62,8 @@ impl World {
         self.end_client(client, false, restarts.then_some(RESTART_DELAY));
     }
 
-    /// Counts a turn of a process. Returns false if it has ended instead, as it would call `exit` in this turn.
+    /// Counts a turn of a client's process. If an earlier replay called `exit` in this turn, ends the process instead
+    /// and returns false.
     pub(crate) fn client_takes_turn(&mut self, client: usize) -> bool {
         self.clients.turns += 1;
         let Some(code) = self.clients.exits.get(&self.clients.turns) else { return true };
@@ -94,13 +95,13 @@ impl World {
         self.plan_client(delay + latency, ClientDue::Respond(id, answer));
     }
 
-    /// A response is sent to a client that has no connection. Returns how long a fault holds it.
+    /// Returns how long a fault delays a response to a client that has no simulated connection.
     pub(crate) fn response_delay(&mut self, client: usize, call: &str) -> Duration {
         self.client_reaches_in(client, ClientWindow::Response, Some(call));
         self.clients[client].take_response_delay()
     }
 
-    /// After this time a request returns `Unknown`, although it may still arrive.
+    /// The clients' request timeout. After it a request returns `Unknown`, although it may still reach the member.
     pub(in crate::world) fn client_timeout(&self) -> Duration {
         let log = self.scenario.log;
         Duration::from_secs(2)
@@ -158,7 +159,7 @@ impl World {
             self.note_write(client, &write, &answer);
         }
         match answer {
-            // A late failure says nothing about the member that it has moved to.
+            // The client has moved to another member, about which this late response says nothing.
             _ if self.clients[client].member() != member => {}
             Ok(_) | Err(RequestError::Refused(_)) => self.clients[client].served(),
             Err(RequestError::NotPrimary { leader }) => self.reconnect(client, leader),
@@ -225,7 +226,7 @@ impl World {
 
     // The built-in clients.
 
-    /// Gives the built-in clients the operations that the seed has from now until the faults end.
+    /// Schedules the built-in clients' operations, which the seed determines, from now until the faults end.
     pub(in crate::world) fn start_recipes(&mut self) -> bool {
         for (at, recipe) in draw_recipes(&self.scenario, self.now()) {
             self.plan_client(at - self.now(), ClientDue::Recipe(Box::new(recipe)));
@@ -233,7 +234,8 @@ impl World {
         self.clients.prepare_recipes(&self.scenario).is_some()
     }
 
-    /// Hands an operation to its client, which starts with its first. Returns whether the run has built-in clients.
+    /// Hands an operation to its client, and starts the client if this is its first. Returns whether the run has
+    /// built-in clients.
     pub(in crate::world) fn start_recipe(&mut self, recipe: Recipe) -> bool {
         let Some(recipes) = self.clients.prepare_recipes(&self.scenario) else { return false };
         let client = recipe.client().expect("it was validated");
@@ -245,7 +247,7 @@ impl World {
         true
     }
 
-    /// Each remote client takes a lock, over the connections that have lived through the faults.
+    /// Makes each remote client take a lock, over the connections that have survived the faults.
     pub(in crate::world) fn audit_recipes(&mut self) {
         (0..self.clients.all.len()).for_each(|client| self.audit_client(client));
     }
@@ -267,12 +269,12 @@ impl World {
         self.clients.recipes().is_some() && self.scenario.host == PartName::DRIVER
     }
 
-    /// Shortens a hold, so that it ends about when the faults do.
+    /// Limits how long an operation holds, so that it ends about when the faults do.
     pub(crate) fn limit_hold(&self, hold: Duration) -> Duration {
         hold.min(self.scenario.recipes_end().saturating_sub(self.now()).max(LATE_HOLD))
     }
 
-    /// Shows an event in the trace, and then has it checked.
+    /// Adds an event to the trace, and then passes it to the checkers.
     pub(crate) fn recipe_event(&mut self, client: usize, event: &RecipeEvent<'_>) {
         let Some(recipes) = self.clients.recipes.as_mut() else { return };
         if let Some(text) = recipes.handle_event(self.run.now(), client, event) {
@@ -280,7 +282,7 @@ impl World {
         }
         let member = Some(self.clients[client].member());
         self.observe_cluster(member, &ClusterEvent::Recipe(CLIENTS[client], event));
-        // So that it stays pending until it is served.
+        // Retry the audit's lock, so that it stays pending until the cluster serves it.
         if let RecipeEvent::Returned(
             _,
             Outcome::Failed(Error::Unavailable(_) | Error::SessionLost(_)),
@@ -295,5 +297,5 @@ impl World {
 const NO_LEADER: Result<Response, RequestError> = Err(RequestError::NotPrimary { leader: None });
 const RESTART_DELAY: Duration = Duration::from_secs(1);
 const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// Long enough for a second holder to overlap.
+/// The limit on a hold once the faults have ended. It is long enough for a second holder to overlap.
 const LATE_HOLD: Duration = Duration::from_millis(20);

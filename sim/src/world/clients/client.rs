@@ -13,21 +13,21 @@ use crate::world::parts::machines::Machines;
 
 pub(crate) struct Client {
     clock: Clock,
-    /// For the application, and for its links.
+    /// The RNG streams for the application and for the client's links.
     random: (Draw, Draw),
-    /// The member that it is connected to.
+    /// The member that the client is connected to.
     member: MemberId,
-    /// The member whose redirect it has followed, until a request is served.
+    /// The member whose redirect the client has followed. Cleared once a request is served.
     redirected_by: Option<MemberId>,
     process: Process,
-    /// How often it has started.
+    /// How many times the client has started.
     starts: u64,
-    /// The last start after which its own code has opened a connection.
+    /// The number of the last process in which the client's own code opened a connection.
     pub(crate) connected_in: Option<u64>,
     storage: ClientStorage,
-    /// The longest that a healthy link takes.
+    /// The maximum latency of a healthy link.
     pub(super) max_hop_ms: u32,
-    /// In nanoseconds, without the steps.
+    /// The wall clock's offset from the true time in nanoseconds, without the steps that faults inject.
     wall_clock_skew: i64,
     pub(super) faults: Effects,
 }
@@ -35,40 +35,40 @@ pub(crate) struct Client {
 /// What faults have done to a client.
 #[derive(Default)]
 pub(super) struct Effects {
-    /// In nanoseconds, each with the time at which it is corrected.
+    /// The steps of the wall clock in nanoseconds, each with the time at which it is undone.
     wall_clock_steps: Vec<(i64, Duration)>,
     paused_until: Duration,
-    /// From one member or from all, and until when.
+    /// The member that the client is cut off from (`None` for all), and until when.
     cut_offs: Vec<(Option<MemberId>, Duration)>,
-    /// Its older connections are broken.
+    /// Connections that were opened before this time are broken.
     pub(super) disconnected_at: Duration,
-    /// Its older connections to other machines are half-open.
+    /// Connections to other machines that were opened before this time are half-open.
     pub(super) silenced_at: Duration,
     disconnected_until: Duration,
     partitioned_until: Duration,
     over_quota_until: Duration,
-    /// For the next task that wakes.
+    /// The next task that wakes is stalled until this time.
     stalled_until: Duration,
-    /// What happens to its fallible calls, and until when.
+    /// The fault of the client's fallible calls, and when it ends.
     call_fault: Option<(CallFault, Duration)>,
-    /// Of its next request, resource call or bytes.
+    /// The delay of the client's next request, resource call or socket write.
     delay: Duration,
-    /// The same for the next response from a member.
+    /// The delay of the next response from a member.
     response_delay: Duration,
-    /// The same for a resource call that its successor can release.
+    /// How long the next resource call is held back, unless a call of the successor overtakes it first.
     hold: Duration,
-    /// Has taken a lock from it since that call.
+    /// The client that has taken over a lock from this one since the `Overtake` fault.
     successor: Option<usize>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Process {
-    /// It has not started yet, or has exited.
+    /// The process has not started yet, or has exited.
     Down,
-    /// Its machine has crashed.
+    /// The client's machine has crashed.
     Killed,
     Running,
-    /// It runs, and awaits a request to stop.
+    /// The process runs, and has a handler for a graceful stop.
     Stoppable,
     Stopping,
 }
@@ -107,7 +107,7 @@ impl Client {
         self.clock
     }
 
-    /// How many nanoseconds its wall clock is ahead of the true time.
+    /// How many nanoseconds the client's wall clock is ahead of the true time.
     pub(crate) fn wall_clock_offset(&self, now: Duration) -> i64 {
         let steps = self.faults.wall_clock_steps.iter().filter(|(_, until)| now < *until);
         steps.fold(self.wall_clock_skew, |sum, (step, _)| sum.saturating_add(*step))
@@ -137,8 +137,8 @@ impl Client {
         self.starts
     }
 
-    /// Returns how many writes to its storage a crash has lost. They go only now, because a task that is killed within
-    /// a poll runs on until it yields.
+    /// Starts a process, and returns how many unsynced writes a crash has lost. They are dropped only now, because a
+    /// task that is killed within a poll runs on until it yields.
     pub(crate) fn start(&mut self) -> usize {
         let has_crashed = self.process == Process::Killed;
         self.process = Process::Running;
@@ -146,7 +146,7 @@ impl Client {
         if has_crashed { self.storage.crash(&mut self.random.1) } else { 0 }
     }
 
-    /// Returns whether it was up.
+    /// Ends the process. Returns whether it was up.
     pub(crate) fn end(&mut self, is_crash: bool) -> bool {
         let was_up = self.is_up();
         if was_up {
@@ -155,7 +155,7 @@ impl Client {
         was_up
     }
 
-    /// It has a handler for a graceful stop.
+    /// Records that the process has a handler for a graceful stop.
     pub(crate) fn await_stop(&mut self) {
         if self.process == Process::Running {
             self.process = Process::Stoppable;
@@ -166,7 +166,8 @@ impl Client {
         self.faults.paused_until.saturating_sub(now)
     }
 
-    /// Whether it is paused, or has had no turn since. Until then it cannot have noticed what it has missed.
+    /// Whether the client is paused, or has not run since its pause ended. Until it runs, it cannot notice what it
+    /// missed.
     pub(crate) fn is_paused(&self, now: Duration) -> bool {
         self.is_up()
             && !self.faults.paused_until.is_zero()
@@ -203,7 +204,7 @@ impl Client {
         self.faults.call_fault.filter(|(_, until)| now < *until).map(|(fault, _)| fault)
     }
 
-    /// To or from its member. Like TCP, a link that is cut off delivers late.
+    /// The latency to or from the client's member. Like TCP, a link that is cut off delivers late.
     pub(crate) fn latency(&mut self, now: Duration) -> Duration {
         self.cut_off_left(now, self.member) + self.hop()
     }
@@ -221,7 +222,8 @@ impl Client {
         std::mem::take(&mut self.faults.response_delay)
     }
 
-    /// For a call of the resource: the time there, the longest time that it is then held, and the time back.
+    /// Returns the delays of a resource call: the request's latency, the longest time that it is then held back, and
+    /// the response's latency.
     pub(crate) fn call_latencies(&mut self) -> [Duration; 3] {
         let Self { random: (_, draw), faults: Effects { delay, hold, .. }, .. } = self;
         [draw.span_ms(1, 20) + std::mem::take(delay), std::mem::take(hold), draw.span_ms(1, 20)]
@@ -231,12 +233,12 @@ impl Client {
         self.faults.successor = Some(client);
     }
 
-    /// Whether `client` is its successor, which counts once.
+    /// Returns whether `client` is this client's successor, and if so clears the successor.
     pub(super) fn take_successor(&mut self, client: usize) -> bool {
         self.faults.successor.take_if(|successor| *successor == client).is_some()
     }
 
-    /// Its member has served a request.
+    /// Records that the client's member has served a request.
     pub(crate) fn served(&mut self) {
         self.redirected_by = None;
     }
@@ -293,5 +295,5 @@ impl Client {
 }
 
 const MAX_SKEW_MS: u32 = 250;
-/// A paused task sleeps for whole milliseconds.
+/// How long after a pause a client may still not have run, because a paused task sleeps for whole milliseconds.
 const RESUME_TIME: Duration = Duration::from_millis(2);

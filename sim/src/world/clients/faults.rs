@@ -17,7 +17,8 @@ impl World {
         self.client_reaches_in(client, window, None);
     }
 
-    /// The same for a window that may belong to a named call.
+    /// Records that a client has reached a window, optionally within a named call, and injects any fault that waits for
+    /// it.
     pub(crate) fn client_reaches_in(
         &mut self,
         client: usize,
@@ -50,13 +51,13 @@ impl World {
         self.clients.survey(Survey::record_stop_handler);
     }
 
-    /// A task is about to continue from an `await`. Returns the time until which it must not.
+    /// Handles a task that is about to continue from an `await`. Returns the time until which it is stalled.
     pub(crate) fn client_wakes(&mut self, client: usize) -> Duration {
         self.client_reaches(client, ClientWindow::Await);
         self.clients[client].take_stall()
     }
 
-    /// A request reaches a server. Returns whether it is refused before the engine sees it.
+    /// Returns whether a server's quota refuses this request before the engine sees it.
     pub(crate) fn quota_refuses(&mut self, client: usize, request: &Request) -> bool {
         use Request::{Attach, Claim, Grant, GrantOnce};
         let needs_room =
@@ -69,7 +70,7 @@ impl World {
         is_refused
     }
 
-    /// Returns whether there is such a client.
+    /// Injects a client fault, or arms it if it waits for a window. Returns whether its target client exists.
     pub(in crate::world) fn inject_at_clients(&mut self, fault: ClientFault) -> bool {
         self.clients.prepare_recipes(&self.scenario);
         let Some(client) = self.clients.target_of(&fault) else { return false };
@@ -101,7 +102,7 @@ impl World {
         let healed = self.scenario.ending.as_ref().map_or(Duration::MAX, |ending| ending.at);
         let lasts = fault.lasts.0.min(healed.saturating_sub(self.now()));
         let state = &self.clients[client];
-        // Without a handler a stop would be a kill, which seeds have anyway.
+        // Without a handler a stop would be a kill, which the seeds inject anyway.
         let is_ignored =
             fault.action == ClientAction::Stop && state.process() != Process::Stoppable;
         if lasts.is_zero() || !state.is_up() || is_ignored {

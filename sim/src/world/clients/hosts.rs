@@ -9,7 +9,7 @@ use crate::scenario::client_fault::{ClientAction, ClientFault};
 use crate::world::World;
 
 impl World {
-    /// Returns its position among the clients.
+    /// Adds a host unless it exists, and returns its index among the clients.
     pub(crate) fn add_host(&mut self, name: &str, max_latency: Duration) -> usize {
         self.clients.position(name).unwrap_or_else(|| {
             let links = Draw::stream(self.scenario.seed, &format!("links/{name}"));

@@ -7,7 +7,8 @@ use crate::scenario::client_fault::ClientWindow;
 use crate::world::{ClientTask, Endpoint, HostAction, World};
 
 impl World {
-    /// A client calls the resource. Returns the time there, the longest time that it is then held, and the time back.
+    /// Starts a client's call of the resource. Returns the request's latency, the longest time that it is then held
+    /// back, and the response's latency.
     pub(crate) fn client_calls(&mut self, client: usize, label: &str) -> [Duration; 3] {
         self.client_reaches_in(client, ClientWindow::Call, name_of_call(label));
         self.clients[client].call_latencies()
@@ -26,13 +27,13 @@ impl World {
         }
     }
 
-    /// A client is about to make a fallible call.
+    /// Returns the fault, if any, of the fallible call that a client is about to make.
     pub(crate) fn client_tries(&mut self, client: usize, label: &str) -> Option<CallFault> {
         self.client_reaches_in(client, ClientWindow::TryCall, name_of_call(label));
         self.clients[client].call_fault(self.now())
     }
 
-    /// Returns how many nanoseconds the clock is ahead of the true time.
+    /// Returns how many nanoseconds the client's wall clock is ahead of the true time.
     pub(crate) fn client_reads_wall_clock(&mut self, client: usize) -> i64 {
         let offset = self.clients[client].wall_clock_offset(self.now());
         self.client_reaches(client, ClientWindow::Clock);
@@ -51,7 +52,7 @@ impl World {
         (self.clients[client].storage_mut().written(), 2 * self.clients[client].hop())
     }
 
-    /// Bytes enter a client's connection, at either end. Returns their latency.
+    /// Returns the latency of bytes that are written to either end of a client's connection.
     pub(in crate::world) fn client_transmits(&mut self, from: Endpoint, to: Endpoint) -> Duration {
         let mut delay = Duration::ZERO;
         if let Endpoint::Client(sender) = from {

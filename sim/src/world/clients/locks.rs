@@ -6,9 +6,9 @@ use lessor::{Item, LogIndex};
 
 #[derive(Default)]
 pub(crate) struct Locks {
-    /// The client that acquired each last, with its token unless it has let go.
+    /// The client that last acquired each lock, with its token unless it has released the lock.
     holders: BTreeMap<Item, (usize, Option<LogIndex>)>,
-    /// In the order of their start.
+    /// The waiting clients with their locks, oldest wait first.
     waits: Vec<(usize, Item)>,
 }
 
@@ -21,7 +21,7 @@ pub(crate) struct Wait<'a> {
 }
 
 impl Locks {
-    /// Returns the lock's holder.
+    /// Records that a client waits for a lock, and returns the lock's holder.
     pub(crate) fn wait(&mut self, client: usize, lock: &Item) -> Option<usize> {
         self.waits.push((client, lock.clone()));
         self.holder(lock)
@@ -33,7 +33,7 @@ impl Locks {
         }
     }
 
-    /// Returns the client that acquired it before.
+    /// Records a lock's new holder, and returns the previous one.
     pub(super) fn acquire(&mut self, client: usize, lock: &Item, token: LogIndex) -> Option<usize> {
         self.end_wait(client, lock);
         self.holders.insert(lock.clone(), (client, Some(token))).map(|(previous, _)| previous)

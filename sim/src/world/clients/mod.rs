@@ -1,13 +1,13 @@
 //! The clients of an application: their requests in flight, their locks, and the faults that wait for a window.
 
-// Their state, which does not know the world.
+// The clients' state, which does not depend on `World`.
 mod client;
 mod locks;
 mod recipes;
 mod storage;
 mod summary;
 
-// What the world does with it.
+// The methods of `World` that use that state.
 mod application;
 mod faults;
 mod hosts;
@@ -40,32 +40,32 @@ use crate::world::{Endpoint, Pipe};
 #[derive(Default)]
 pub(crate) struct Clients {
     names: Vec<String>,
-    /// Whether they are a user's, rather than the built-in ones.
+    /// Whether the clients are a user's, rather than the built-in ones.
     are_of_user: bool,
-    /// Whether one has installed a handler for SIGTERM. All have the same, and so all get each signal.
+    /// Whether a client has installed a handler for SIGTERM. All clients share it, so each signal reaches them all.
     catch_sigterm: bool,
-    /// The behaviours of etcd that their servers have, each until a time.
+    /// The behaviours of etcd that the servers imitate, each with its end time.
     imitated: BTreeMap<String, Duration>,
-    /// Empty until they are started.
+    /// Empty until the clients are created.
     all: Vec<Client>,
     /// Faults that wait for their window.
     armed: Vec<ClientFault>,
-    /// Set in the run that finds out which windows they reach.
+    /// Set in the survey run, which records the windows that the clients reach.
     survey: Option<Arc<Mutex<Survey>>>,
     /// Filled at the end of a run.
     summary: Arc<Mutex<Summary>>,
-    /// How many turns their processes have had, if the test allows crashes.
+    /// How many turns the clients' processes have had. Counted only if the test allows crashes.
     turns: u64,
     /// The turns in which an earlier replay has called `exit`, with the code.
     exits: BTreeMap<u64, i32>,
-    /// Whether their first start waits for a leader.
+    /// Whether each client's first start waits for a leader.
     await_leader: bool,
     pending: BTreeMap<u64, Pending>,
     last_request: u64,
-    /// The client that acquired last.
+    /// The client that last acquired a lock.
     holder: usize,
     locks: Locks,
-    /// Only if they are the built-in clients.
+    /// The operations of the built-in clients; `None` for a user's clients.
     recipes: Option<Recipes>,
 }
 
@@ -99,7 +99,7 @@ impl Clients {
         self.armed.len() as u64
     }
 
-    /// How many are up.
+    /// How many clients are up.
     pub(crate) fn running(&self) -> usize {
         self.all.iter().filter(|client| client.is_up()).count()
     }
@@ -137,7 +137,7 @@ impl Clients {
         self.names.iter().position(|it| it == name)
     }
 
-    /// Returns whether that affects any client.
+    /// Makes a user's clients wait for a leader before their first start. Returns whether the run has such clients.
     pub(crate) fn await_leader(&mut self) -> bool {
         self.await_leader = self.are_of_user;
         self.await_leader
@@ -200,7 +200,7 @@ impl Clients {
         (id, state.latency(now) + state.take_delay())
     }
 
-    /// Of a link with a client. Like TCP, one that is cut delivers late.
+    /// The latency of a link with a client at one end. Like TCP, a link that is cut off delivers late.
     pub(crate) fn latency(&mut self, now: Duration, from: Endpoint, to: Endpoint) -> Duration {
         let ((Endpoint::Client(client), _) | (_, Endpoint::Client(client))) = (from, to) else {
             unreachable!("one end is a client")
@@ -261,7 +261,7 @@ impl Clients {
         named.unwrap_or(Some(self.holder)).filter(|_| !self.all.is_empty())
     }
 
-    /// A client enters a window. Returns the fault that has waited for this.
+    /// Removes and returns the armed fault, if any, that fires when this client enters this window.
     pub(crate) fn trigger(
         &mut self,
         client: usize,
@@ -281,7 +281,7 @@ impl Clients {
         Some(self.armed.remove(position))
     }
 
-    /// Whether a fault waits for one of its tasks to wake.
+    /// Whether a fault or the survey needs to know when one of the client's tasks wakes.
     pub(crate) fn watches_awaits(&self, now: Duration, client: usize) -> bool {
         self.all[client].is_stalled(now)
             || self.survey.is_some()

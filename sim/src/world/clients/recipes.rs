@@ -16,7 +16,8 @@ pub(crate) struct Recipes {
     scripts: [Script; CLIENTS.len()],
     calls: BTreeMap<u64, Active>,
     last_call: u64,
-    /// How each session released each token of a queue, and without a token, how it last gave up a wait there.
+    /// Describes how each session released each token of a queue. The entry without a token describes the last wait
+    /// that the session abandoned there.
     departures: BTreeMap<(LeaseId, Queue, Option<LogIndex>), String>,
 }
 
@@ -26,7 +27,7 @@ struct Script {
     /// Operations that the process has not taken, because it is paused or down.
     due: VecDeque<Recipe>,
     running: usize,
-    /// Of the current process.
+    /// The leases of the sessions that the current process has opened.
     sessions: BTreeSet<LeaseId>,
 }
 
@@ -120,12 +121,12 @@ impl Recipes {
                 let active = self.calls.get_mut(&id)?;
                 let call = &active.call;
                 match (outcome, call.lease.zip(call.method.contends_for())) {
-                    // The `acquire` line says it.
+                    // The trace already has an `acquire` line for this.
                     (Outcome::Acquired(_), _) => {
                         active.is_holding = true;
                         return None;
                     }
-                    // The `apply` lines say it.
+                    // The trace already has `apply` lines for this.
                     (Outcome::Watched(_, event), _)
                         if !matches!(event, WatchEvent::Holders(_) | WatchEvent::Lagged) =>
                     {

@@ -31,8 +31,8 @@ impl World {
         self.push_task(ClientTask::Finish);
     }
 
-    /// A server calls its member. That goes through the world, so that the checkers see it. Returns the number under
-    /// which the response comes.
+    /// Sends a server's request to its member, through the world so that the checkers see it. Returns the request ID,
+    /// which the response carries.
     pub(crate) fn server_sends(
         &mut self,
         member: MemberId,

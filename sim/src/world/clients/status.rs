@@ -37,7 +37,7 @@ impl World {
         self.client_reaches(client, ClientWindow::Acquire);
     }
 
-    /// A client gives up a lock that it holds with this token, or else its wait.
+    /// Records that a client releases the lock that it holds with this token or, without a token, stops waiting for it.
     pub(crate) fn client_leaves(&mut self, client: usize, lock: &Item, token: Option<LogIndex>) {
         match token {
             Some(token) => self.clients.locks.release(lock, token),
@@ -83,7 +83,7 @@ impl World {
         }
     }
 
-    /// Ends the run, and records who waits for which lock.
+    /// Ends the run, and records which client waits for which lock.
     pub(crate) fn application_fails(&mut self, finding: Finding) {
         if self.has_ended() {
             return;

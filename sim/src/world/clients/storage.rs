@@ -7,7 +7,7 @@ use crate::generate::draw::Draw;
 #[derive(Default)]
 pub(crate) struct ClientStorage {
     durable: BTreeMap<String, Vec<u8>>,
-    /// In order. `None` removes the key.
+    /// The writes that are not yet durable, oldest first. `None` removes the key.
     unsynced: VecDeque<(String, Option<Vec<u8>>)>,
     /// The number of writes that have left `unsynced`.
     settled: usize,

@@ -13,7 +13,7 @@ pub(crate) struct Summary {
     pub(crate) unconnected: BTreeSet<String>,
 }
 
-/// A running client is stuck at the end of a run, in a way that needs no invariant to tell.
+/// A warning that a running client is stuck at the end of a run. Detecting that needs no invariant.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Warning {
     /// The name of the check.

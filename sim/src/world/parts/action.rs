@@ -48,16 +48,16 @@ pub(crate) enum HostAction {
         how: Rebuild,
     },
     SendOversized(MemberId),
-    /// Recovers from a copy of each disk.
+    /// Check recovery from a crash image of each disk.
     Reopen,
-    /// Recovers from the copies that were taken at a member's fsyncs.
+    /// Check recovery from the images that were taken at this member's fsyncs.
     ReopenImages(MemberId),
     MakeMistakes(MemberId),
     /// Stop this member's driver, gracefully.
     Stop(MemberId),
     /// Pause this member's process.
     Pause(MemberId),
-    /// Resume it.
+    /// Resume this member's process.
     Resume(MemberId),
     /// Recompute all timers, because the rate of a clock has changed.
     RearmTimers,
@@ -89,7 +89,7 @@ pub(crate) enum ClientTask {
     Kill(usize),
     /// Asks the process to stop.
     Stop(usize),
-    /// Calls the handler that it may have installed for that.
+    /// Calls the process's SIGTERM handler, if it has installed one.
     Sigterm(usize),
     Pause(usize),
     Resume(usize),
@@ -97,7 +97,7 @@ pub(crate) enum ClientTask {
     Disconnect(usize),
     /// Starts the server for remote clients in the member's process of this number.
     Serve(MemberId, u64),
-    /// Has the members' servers compact their history.
+    /// Makes the members' servers compact their history.
     Compact,
     /// A built-in client has a new operation.
     Operate(usize),

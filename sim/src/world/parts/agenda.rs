@@ -32,7 +32,7 @@ pub(crate) enum Due {
     Retry(usize),
     /// A client's request times out.
     Timeout(u64),
-    /// A paused process resumes, if it is still this one.
+    /// The member's paused process resumes, if it still has this number.
     Resume(MemberId, u64),
     /// The lasting fault of this step is over.
     FaultEnds(usize),
@@ -83,7 +83,7 @@ impl Agenda {
         slot
     }
 
-    /// For entries that any event can cause, while the host sleeps.
+    /// Sets a timer and wakes the host. Use it for timers that any event can set, even while the host sleeps.
     pub(crate) fn plan_and_wake(&mut self, at: Duration, due: Due) {
         self.plan(at, due);
         if let Some(wake) = &self.wake_host {

@@ -22,12 +22,13 @@ pub(crate) struct Audit {
 
 #[derive(Clone, Copy)]
 enum Stage {
-    /// Waits for what the workload has left.
+    /// Waits for the obligations that the workload has left pending.
     Draining,
     Probing {
         since: Duration,
     },
-    /// Waits for what the probes have left. What arises later is of guards and checkpoints, which never end.
+    /// Waits for the obligations that the probes have left pending. Later ones come from guards and checkpoints, which
+    /// never stop, so they are ignored.
     Probed {
         since: Duration,
         until: Duration,
@@ -96,14 +97,14 @@ impl Audit {
         self.read_back.as_mut()
     }
 
-    /// The deadline of this stage, for members that are healthy since then.
+    /// The deadline of this stage, for members that have been healthy since `since`.
     pub(crate) fn deadline(&self, since: Duration) -> Healthy {
         Healthy { since: since.max(self.stage_began()), bound: self.bound }
     }
 
     /// When to check again; `None` if the audit has run for too long.
     pub(crate) fn next_poll(&self, now: Duration) -> Option<Duration> {
-        // With settings that are as good as endless, waiting would prove nothing.
+        // If the settings make the bound practically infinite, a long wait would prove nothing.
         let limit = if self.bound < LONGEST_AUDIT { 2 * LONGEST_AUDIT } else { LONGEST_AUDIT / 30 };
         (now < self.began + limit).then(|| back_off(now, self.stage_began()))
     }
@@ -122,7 +123,7 @@ impl Audit {
         if let Ok(Response::Granted { ttl, .. }) = response
             && ttl.as_duration() <= LONGEST_AWAITED_TTL
         {
-            // Twice, for a slow clock or a promotion in between.
+            // Twice the TTL allows for a slow clock or a promotion in between.
             self.abandoned_until = now + 2 * ttl.as_duration();
         }
         if self.probes[number].handle_response(response) { now } else { back_off(now, self.began) }

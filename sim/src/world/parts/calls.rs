@@ -24,7 +24,7 @@ pub(crate) struct Call {
     /// The number of the member's process.
     pub(crate) process: u64,
     pub(crate) sent: Duration,
-    /// Its timeout on the agenda.
+    /// The timer of the call's timeout.
     pub(crate) timer: Option<Slot>,
     pub(crate) route: Route,
 }
@@ -34,13 +34,13 @@ pub(crate) struct Call {
 pub(crate) struct Route {
     /// Whether the request or its response was dropped.
     pub(crate) lost: bool,
-    /// Whether the member has forwarded it to the leader.
+    /// Whether the member has forwarded the request to the leader.
     pub(crate) forwarded: bool,
-    /// The member to which an RPC is carrying it.
+    /// The member to which an RPC is carrying the request.
     in_transit: Option<MemberId>,
 }
 
-/// The sender of a request. Steps, herds' clients and expectations go by their position.
+/// The sender of a request. Steps, herds' clients and expectations are identified by their index.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Caller {
     Step(usize),
@@ -70,7 +70,7 @@ impl Origin {
         Self::Named { name: Some(name.to_owned()), member: None, line: 0 }
     }
 
-    /// Only a herd's events show the outcome.
+    /// Returns the caller as an event names it. Only a herd's events show the outcome.
     pub(crate) fn asker(&self, outcome: &'static str) -> Asker<'_> {
         match self {
             Self::Herd => Asker::Herd { outcome },
@@ -120,7 +120,7 @@ impl Calls {
         Some(call)
     }
 
-    /// The member forwards a call: by RPC to this leader, or else directly.
+    /// Records that the member forwards a call, by RPC to this leader or else directly.
     pub(crate) fn forward(&mut self, id: u64, by_rpc_to: Option<MemberId>) {
         if by_rpc_to.is_some() {
             self.end_transit(id);

@@ -10,18 +10,18 @@ use crate::scenario::Script;
 use crate::scenario::operation::Disruption;
 
 pub(crate) struct Deployment {
-    /// When each of the operator's calls began; dead once it has ended.
+    /// The start time of each of the operator's calls. The `Weak` is dead once the call has ended.
     calls: Vec<Weak<Duration>>,
     founders: Vec<MemberId>,
-    /// Those known to vote: founders and added members whose removal was not requested.
+    /// The known voters: founders and added members whose removal was not requested.
     voters: BTreeSet<MemberId>,
-    /// Those whose addition or removal is in progress.
+    /// The members whose addition or removal is in progress.
     changing: Vec<MemberId>,
-    /// Those whose removal was requested.
+    /// The members whose removal was requested.
     leaving: BTreeSet<MemberId>,
-    /// How many of them were intact voters, while another member had lost its log.
+    /// How many removals of intact voters were requested while another member had lost its log.
     leaving_after_loss: usize,
-    /// Each with its end.
+    /// The lasting disruptions, each with its member and its end time.
     conditions: Vec<(MemberId, Disruption, Duration)>,
     /// How often each member's address has changed.
     moves: BTreeMap<MemberId, u32>,
@@ -122,8 +122,9 @@ impl Deployment {
         self.has_new_address = false;
     }
 
-    /// An operator lists current addresses until the cluster has had time to replicate them. After that a voter lists
-    /// only the founders, at their first addresses, and depends on the log.
+    /// The members and addresses in a member's configuration. The operator lists current addresses until the cluster
+    /// has had time to replicate them. After that a voter lists only the founders, at their first addresses, and
+    /// depends on the log.
     pub(crate) fn configured_members(
         &self,
         member: MemberId,

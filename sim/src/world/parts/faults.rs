@@ -15,11 +15,11 @@ pub(crate) struct Faults {
     active: Lasting,
     registry: Registry,
     injectors: Vec<RunningInjector>,
-    /// By name, how often each fault was injected, and had an effect.
+    /// How often each fault was injected and how often it had an effect, by the fault's name.
     counts: BTreeMap<&'static str, FaultCount>,
-    /// The report's lines for faults that had none.
+    /// The report's lines for faults that had no effect.
     without_effect: Vec<String>,
-    /// The members that a step has made campaign, until they win or lose.
+    /// The members that campaign because of a step, until they win or lose.
     candidates: BTreeSet<MemberId>,
 }
 
@@ -30,7 +30,7 @@ pub(crate) struct RunningInjector {
     member: MemberId,
     until: Duration,
     actions: usize,
-    /// Its line in `without_effect`, until it has an effect.
+    /// The injector's line in `without_effect`, until it has an effect.
     no_effect: Option<String>,
     injector: Box<dyn Injector>,
 }
@@ -182,5 +182,5 @@ impl RunningInjector {
     }
 }
 
-/// Ends an injector that reacts to its own actions, which would stop virtual time.
+/// The most actions of one injector. Without a limit, one that reacts to its own actions would stop virtual time.
 const MAX_ACTIONS: usize = 10_000;

@@ -56,14 +56,15 @@ impl HealthMonitor {
         !self.reconfigured_at.is_zero()
     }
 
-    /// A Raft member that recovers may have to receive the whole log.
+    /// Counts a committed entry towards the catch-up time, because a recovering Raft member may have to receive the
+    /// whole log.
     pub(crate) fn count_committed(&mut self, entry_bytes: u64, message_bytes: u64) {
         self.committed_bytes += entry_bytes;
         let transfer = Promise::Transfer { bytes: self.committed_bytes, message_bytes };
         self.record.set_catch_up(self.bounds.of(transfer));
     }
 
-    /// From when on these members are healthy and their membership is settled; `None` while a fault is active.
+    /// The time since which these members have been healthy with no membership change; `None` while a fault is active.
     pub(crate) fn healthy_since(&self, members: &[MemberId]) -> Option<Duration> {
         Some(self.record.healthy_since(members)?.max(self.reconfigured_at))
     }

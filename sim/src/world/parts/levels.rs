@@ -8,7 +8,7 @@ use lessor::MemberId;
 #[derive(Default)]
 pub(crate) struct Levels(BTreeMap<(Owner, Resource), Level>);
 
-/// One life of a process: a member or a client, with the number of its start.
+/// One process of a member or a client, identified by the number of its start.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Owner {
     Member(MemberId, u64),
@@ -30,7 +30,7 @@ pub(crate) enum Resource {
 #[derive(Clone, Copy)]
 pub(crate) struct Level {
     pub(crate) count: usize,
-    /// When it last rose above the idle level.
+    /// When the count last rose above the idle level.
     pub(crate) since: Duration,
 }
 
@@ -43,7 +43,7 @@ impl Levels {
         }
     }
 
-    /// Those above their idle level.
+    /// The resources that are above their idle level.
     pub(crate) fn busy(&self) -> impl Iterator<Item = (Owner, Resource, Level)> {
         self.0.iter().map(|(&(owner, resource), &level)| (owner, resource, level))
     }

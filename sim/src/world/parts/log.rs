@@ -68,7 +68,7 @@ impl Log {
         self.custom_random.next_u64()
     }
 
-    /// All members are up. The first time, member 1 campaigns.
+    /// Makes member 1 campaign on the modelled log, the first time that all members are up.
     pub(crate) fn bootstrap(&mut self, now: Duration) {
         if !std::mem::replace(&mut self.is_bootstrapped, true)
             && let Some(raft) = self.modelled()
@@ -77,7 +77,7 @@ impl Log {
         }
     }
 
-    /// Cuts the log back to a restored index. Returns its new term.
+    /// Truncates the log to a restored index. Returns its new term.
     pub(crate) fn restore(&mut self, applied: LogIndex) -> Term {
         self.is_bootstrapped = false;
         self.modelled().map_or(Term(0), |raft| raft.begin_anew(applied))
@@ -97,7 +97,7 @@ impl Log {
         Some(timeout + Duration::from_millis(jitter))
     }
 
-    /// The election is held, or there is a leader again.
+    /// Clears the scheduled election, because it is being held or there is a leader again.
     pub(crate) fn clear_election(&mut self) {
         self.awaits_election = false;
     }
@@ -107,7 +107,8 @@ impl Log {
         mut able: Vec<MemberId>,
         is_healed: bool,
     ) -> Option<MemberId> {
-        // Otherwise a member that cannot win could be drawn any number of times, and L7 would have no bound.
+        // After the faults, only a member with the most up-to-date log is drawn. Otherwise one that cannot win could be
+        // drawn any number of times, and L7 would have no bound.
         if is_healed && let Some(raft) = self.modelled() {
             let longest = able.iter().map(|member| raft.last_of(*member)).max();
             able.retain(|member| Some(raft.last_of(*member)) == longest);
@@ -115,7 +116,7 @@ impl Log {
         able.get(usize::try_from(self.draw(able.len() as u64)).ok()?).copied()
     }
 
-    /// A number below `end`; 0 if that is 0.
+    /// Returns a random number below `end`, or 0 if `end` is 0.
     fn draw(&mut self, end: u64) -> u64 {
         self.election_random.next_u64() % end.max(1)
     }

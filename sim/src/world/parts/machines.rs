@@ -23,7 +23,7 @@ struct Machine {
     process: Process,
     storage: Storage,
     clock: Clock,
-    /// The most that the clock showed to this process before a step.
+    /// The highest reading that the clock showed to this process before a step.
     highest_reading: Instant,
 }
 
@@ -122,8 +122,8 @@ impl Machines {
         })
     }
 
-    /// Whether the member and the voters that have never met it are no majority. Such a majority would take an empty
-    /// store for the member's first.
+    /// Whether the peers would detect that the member has lost its store. They would not if it formed a majority with
+    /// the voters that have never met it, which would take the empty store for its first.
     pub(crate) fn peers_detect_empty_store(
         &self,
         member: MemberId,
@@ -147,7 +147,7 @@ impl Machines {
     }
 
     pub(crate) fn exit(&mut self, member: MemberId) {
-        // It may not have persisted the messages that it has received.
+        // The member may not have persisted the messages that it has received.
         self.storage_mut(member).forget_unsaved_peers();
         self.process_mut(member).exit();
     }
@@ -158,7 +158,7 @@ impl Machines {
         self.process_mut(member).starve_until(Duration::ZERO);
     }
 
-    /// Returns whether the rate has changed.
+    /// Sets the rate of a member's clock. Returns whether it has changed.
     pub(crate) fn set_clock_rate(&mut self, now: Duration, member: MemberId, ppm: i32) -> bool {
         self.all[position(member)].clock.set_rate(now, ppm)
     }

@@ -44,7 +44,7 @@ impl Network {
         self.reset_at.get(&member).is_some_and(|at| *at > opened)
     }
 
-    /// An upper bound on what the network adds to a change of a few round trips, if it loses nothing.
+    /// An upper bound on the network latency of an operation that takes a few round trips, if no message is lost.
     pub(crate) fn round_trips(&self) -> Duration {
         8 * (self.settings.latency + self.settings.jitter + HOP)
     }

@@ -31,9 +31,9 @@ pub(crate) struct Observers {
 /// What a host need not show.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Unseen {
-    /// Its member's inputs and outputs.
+    /// The member's inputs and outputs.
     Inside,
-    /// The log's events, if it uses none.
+    /// The log's events, if the host uses no log.
     Log,
     /// A driver's handle.
     Handle,
@@ -57,7 +57,7 @@ impl Observers {
             recorder: Recorder::new(&scenario.herds),
             events: None,
             progress: 0,
-            // Until a host shows them.
+            // Both count as unseen until a host shows them.
             unseen: BTreeSet::from([Unseen::Inside, Unseen::Log]),
             acknowledged: 0,
             unmet: Vec::new(),
@@ -89,7 +89,7 @@ impl Observers {
         self.unseen.remove(&what);
     }
 
-    /// A member's host serves without a driver's handle.
+    /// Records that a member's host serves requests without a driver's handle.
     pub(crate) fn hide_handle(&mut self) {
         self.unseen.insert(Unseen::Handle);
         self.oracle.has_own_hosts();

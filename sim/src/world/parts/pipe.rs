@@ -21,7 +21,7 @@ impl Endpoint {
 
 /// The bytes of one write.
 pub(crate) struct Segment {
-    /// Its number in the trace, which shows only those between two members.
+    /// The segment's number in the trace, which shows only segments between two members.
     pub(crate) number: u64,
     pub(crate) bytes: Vec<u8>,
 }
@@ -32,7 +32,7 @@ pub(crate) struct Pipe {
     to: Endpoint,
     in_flight: VecDeque<(Duration, Segment)>,
     received: VecDeque<u8>,
-    /// Written and not yet read.
+    /// The number of bytes that were written and not yet read.
     buffered: usize,
     /// When the link has sent all that was written.
     idle_at: Duration,
@@ -40,8 +40,8 @@ pub(crate) struct Pipe {
     /// Only the side that dials sends Raft messages, after its handshake.
     is_from_dialer: bool,
     has_handshake: bool,
-    /// Gets bytes only if the trace may show them.
-    /// `None` unless the protocol is that of `lessor-raft`.
+    /// Decodes the stream for the trace, and gets only the bytes that the trace may show. `None` unless the protocol is
+    /// that of `lessor-raft`.
     describer: Option<StreamDescriber>,
     /// When the end of the stream arrives.
     closes_at: Option<Duration>,
@@ -63,14 +63,14 @@ pub(crate) enum Route {
 
 pub(crate) enum Written {
     Bytes(usize),
-    /// No room, until this time or the next read.
+    /// The buffer is full until this time or the next read.
     Full(Option<Duration>),
     Reset,
 }
 
 pub(crate) enum Readable<'a> {
     Bytes(&'a [u8]),
-    /// Nothing, until this time or the next write.
+    /// There is nothing to read until this time or the next write.
     Pending(Option<Duration>),
     Closed,
     Reset,
@@ -109,17 +109,18 @@ impl Pipe {
         (self.from, self.to)
     }
 
-    /// Its ends, if both are members.
+    /// The pipe's ends, if both are members.
     pub(crate) fn peers(&self) -> Option<(MemberId, MemberId)> {
         self.from.member().zip(self.to.member())
     }
 
-    /// The reader is gone. A member of `lessor-raft` gets no RST from another, so that its transport must rely on timeouts.
+    /// Records that the reader is gone. A member of `lessor-raft` gets no RST from another, so that its transport must
+    /// rely on timeouts.
     pub(crate) fn abandon(&mut self) {
         self.is_abandoned = self.peers().is_none() || self.describer.is_none();
     }
 
-    /// When bytes find the reader gone.
+    /// When the unread bytes reach a machine whose reader is gone, and cause an RST.
     pub(crate) fn rejected_at(&self) -> Option<Duration> {
         (self.is_abandoned && self.buffered > 0).then(|| self.next_arrival().unwrap_or_default())
     }
@@ -136,7 +137,7 @@ impl Pipe {
         self.closes_at.get_or_insert(at);
     }
 
-    /// An RST arrives at this time, unless the stream is closed already.
+    /// Makes an RST arrive at this time, unless the stream is closed already.
     pub(crate) fn reset(&mut self, at: Duration) {
         self.is_reset |= !self.is_closed();
         self.close(at);

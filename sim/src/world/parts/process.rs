@@ -9,17 +9,17 @@ pub(crate) struct Process {
     state: ProcessState,
     /// Counts the machine's processes.
     number: u64,
-    /// When it last began to start or to stop.
+    /// When the process last began to start or to stop.
     since: Duration,
-    /// While it is paused, the messages that have arrived.
+    /// The messages that have arrived during a pause; `None` unless the process is paused.
     paused: Option<Vec<Packet>>,
-    /// Why it is about to exit.
+    /// Why the process is about to exit.
     failure: Option<Failure>,
-    /// Whether it has resigned, and not campaigned since.
+    /// Whether the member has resigned, and not campaigned since.
     resigned: bool,
-    /// When its engine's last wait for a CPU ends.
+    /// When the engine's last wait for a CPU ends.
     starved_until: Duration,
-    /// The number of the last process that has responded after its death, in the rest of a poll.
+    /// The number of the last process that responded after it was killed, while it finished its current poll.
     late_responder: Option<u64>,
 }
 
@@ -29,10 +29,10 @@ pub(crate) enum ProcessState {
     Down,
     /// The member has left the group.
     Gone,
-    /// It has started, and serves no requests yet.
+    /// The process has started, and serves no requests yet.
     Opening,
     Up,
-    /// It was asked to stop, and still serves requests.
+    /// The process was asked to stop, and still serves requests.
     Stopping,
 }
 
@@ -59,7 +59,7 @@ impl Process {
         !matches!(self.state, ProcessState::Down | ProcessState::Gone)
     }
 
-    /// Whether it serves requests.
+    /// Whether the process serves requests.
     pub(crate) fn is_up(&self) -> bool {
         matches!(self.state, ProcessState::Up | ProcessState::Stopping)
     }
@@ -134,7 +134,7 @@ impl Process {
         self.failure = Some(Failure::Log);
     }
 
-    /// Returns true once after its log has failed. The process keeps failing.
+    /// Returns true the first time that it is called after the log has failed. The process still counts as failing.
     pub(crate) fn take_log_failure(&mut self) -> bool {
         self.failure == Some(Failure::Log) && self.failure.replace(Failure::Write).is_some()
     }

@@ -3,7 +3,7 @@
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
 
-/// The numbers are part of what a seed means. Stream 7 draws the `[deployment]`.
+/// Changing these numbers changes what each seed does. Stream 7 draws the `[deployment]`.
 #[derive(Clone, Copy)]
 pub(super) enum Stream {
     Raft = 1,

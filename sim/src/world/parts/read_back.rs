@@ -12,22 +12,22 @@ use crate::judge::obligation::{EVENTUAL_EXPIRY, Obligation};
 use crate::model::text;
 
 pub(crate) struct ReadBack {
-    /// The first is asked next, so that each member serves some reads.
+    /// The members, in rotation so that each serves some reads. The first gets the next request.
     members: VecDeque<MemberId>,
     /// The leader named in the last redirect.
     redirect: Option<MemberId>,
     reads: VecDeque<Read>,
-    /// When the first read got its turn.
+    /// When the read at the front of the queue got its turn.
     since: Duration,
-    /// How its last attempt failed.
+    /// How the last attempt of that read failed.
     failure: Option<String>,
-    /// Leases that are due later are not awaited.
+    /// Leases that are due after this time are not awaited.
     horizon: Duration,
 }
 
 struct Read {
     request: Request,
-    /// When its lease is due, if an earlier read has found that.
+    /// When the lease is due, if an earlier read has found it.
     due: Option<Duration>,
 }
 
@@ -80,7 +80,7 @@ impl ReadBack {
         self.since
     }
 
-    /// What it waits for; `None` once it is done.
+    /// The obligation that the read-back waits for; `None` once it is done.
     pub(crate) fn obligation(&self) -> Option<Obligation> {
         let Read { request, due } = self.reads.front()?;
         let obligation = match (request.lease().zip(*due), &self.failure) {

@@ -10,7 +10,7 @@ pub(crate) struct Run {
     phase: Phase,
     /// When the run is stopped before its end.
     until: Option<Duration>,
-    /// Cleared once it has happened.
+    /// The pending fork; cleared once it has happened.
     fork: Option<Fork>,
     audit: Option<Audit>,
     /// When the audit ended.

@@ -12,9 +12,9 @@ use crate::scenario::operation::Operation;
 use crate::scenario::{AnswerKind, Fault, Injection, Instruction, Script, ScriptStep};
 
 pub(crate) struct Steps {
-    /// The scenario's, then the added ones.
+    /// The scenario's steps, followed by those that injectors have added.
     all: Vec<ScriptStep>,
-    /// How many are the scenario's.
+    /// The number of the scenario's own steps.
     original: usize,
     /// How many added steps have not run.
     pending: usize,
@@ -61,7 +61,8 @@ impl Steps {
         self.all.iter().any(|step| step.at > at && matches!(step.action, Instruction::Fault(_)))
     }
 
-    /// Appends an action of the injector of step `parent`. Returns its number, unless the scenario cannot have it.
+    /// Appends an action of the injector of step `parent`. Returns the new step's number, or `None` if the action is
+    /// invalid in this scenario.
     pub(crate) fn add(
         &mut self,
         now: Duration,
@@ -135,7 +136,7 @@ impl Steps {
         Some(lessee::growing(timeout?, self.retries.get(&step).map_or(0, |retry| retry.timeouts)))
     }
 
-    /// Where a retry goes.
+    /// The recipient of the step's next retry.
     pub(crate) fn target(&self, step: usize) -> Whom {
         self.retries.get(&step).map_or(Whom::Leader, |retry| retry.target)
     }

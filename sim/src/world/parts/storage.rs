@@ -17,34 +17,36 @@ pub(crate) struct Storage {
     disk: FaultyDisk,
     /// The disk of a custom log. Power cuts are its only faults.
     log_disk: FaultyDisk,
-    /// The further files of a custom host or log, with the same faults as that.
+    /// The other files of a custom host or log. Power cuts are their only faults too.
     files: BTreeMap<String, FaultyDisk>,
-    /// Whether the first two are one. A commit then writes nothing, and the log's next write makes it durable.
+    /// Whether `disk` and `log_disk` are the same. A commit then writes nothing, and the log's next write makes it
+    /// durable.
     synced_by_log: bool,
     medium: Medium,
     /// How the disk was exchanged, if its store was not opened since.
     exchanged: Option<Exchange>,
     backup: Option<(Vec<u8>, Medium)>,
-    /// The journal at that backup, if it is one of this disk.
+    /// The journal at the time of the backup; empty if the backup was imported.
     backup_journal: Vec<u8>,
     /// Whether the log was lost with the disk, so that the member must not continue.
     has_lost_log: bool,
-    /// The peers that the log has heard from, each with its fsync count at that time. Read only if it has its own disk.
+    /// The peers that the log has heard from, each with the log disk's fsync count at that time. Used only if the log
+    /// has its own disk.
     known_peers: BTreeMap<MemberId, u64>,
     commits: Commits,
     crash: Option<PendingCrash>,
-    /// Of how many ended leases the host still has keys.
+    /// The number of ended leases whose keys the host has not deleted.
     undeleted_leases: usize,
-    /// The bytes whose writing was already timed.
+    /// The number of written bytes that `take_written` has already returned.
     bytes_timed: u64,
 }
 
 #[derive(Default)]
 struct Commits {
     in_flight: u32,
-    /// How many of them an aborted engine left to the current one.
+    /// How many of the commits in flight an aborted engine left to the current one.
     inherited: u32,
-    /// Whether one has failed, which its engine does not know yet.
+    /// Whether a commit has failed, which its engine does not know yet.
     failed: bool,
     /// When the operation that counts as a hang ends.
     hung_until: Duration,
@@ -59,7 +61,7 @@ pub(crate) enum Medium {
     Corrupt,
     /// Rows were edited, so that the store must be rejected.
     Edited,
-    /// The store was rejected for one of the two.
+    /// The store was rejected, because it was corrupt or edited.
     Refused,
 }
 
@@ -98,7 +100,7 @@ impl Storage {
         self.medium != Medium::Sound
     }
 
-    /// Returns how many bits have flipped.
+    /// Corrupts the disk. Returns how many bits have flipped.
     pub(crate) fn flip_bits(&self, pages: u32, is_journal: bool, seed: u64) -> u32 {
         // After a restore or a failed fsync, the last record need not be in the pages of the last fsync.
         let end = if is_journal { last_record_offset(&self.disk.copy()) } else { usize::MAX };
@@ -120,7 +122,7 @@ impl Storage {
         is_edited
     }
 
-    /// The engine has failed, while it opened the store or later.
+    /// Records that the engine has failed, while it opened the store or later.
     pub(crate) fn engine_failed(&mut self, is_opening: bool) {
         if self.is_corrupt() {
             self.medium = if is_opening { Medium::Refused } else { Medium::Corrupt };
@@ -136,7 +138,7 @@ impl Storage {
         self.backup.as_ref()
     }
 
-    /// How many starts of `member` the backup knows of, if it is a sound one of the Raft host.
+    /// How many starts of `member` the backup records; `None` unless it is an intact backup of the Raft host.
     pub(super) fn starts_in_backup(&self, member: MemberId) -> Option<u32> {
         let (file, medium) = self.backup.as_ref()?;
         (self.synced_by_log && *medium == Medium::Sound).then(|| starts_in(file, member))
@@ -174,7 +176,7 @@ impl Storage {
         self.exchanged
     }
 
-    /// The store is opened. Returns how the disk was exchanged since it last was.
+    /// Records that the store is opened. Returns how the disk was exchanged since it was last opened.
     pub(crate) fn open(&mut self) -> Option<Exchange> {
         self.exchanged.take()
     }
@@ -208,7 +210,7 @@ impl Storage {
         self.undeleted_leases > 0
     }
 
-    /// Returns the previous number.
+    /// Sets the number of leases with undeleted keys, and returns the previous number.
     pub(crate) fn set_undeleted_leases(&mut self, leases: usize) -> usize {
         std::mem::replace(&mut self.undeleted_leases, leases)
     }
@@ -264,7 +266,7 @@ impl Storage {
         }
     }
 
-    /// A commit has succeeded or failed, which is not yet reported.
+    /// Records the result of a commit before the engine sees it, and triggers a power cut that waits for this moment.
     pub(crate) fn after_commit(&mut self, succeeded: bool) {
         self.commits.failed |= !succeeded && !self.disk.power_is_off();
         self.crash_at(CrashWhen::AfterCommit);
@@ -297,7 +299,8 @@ impl Storage {
         self.cut_other_disks(unsynced, seed);
     }
 
-    /// The store's disk has lost power, and the log's follows. Returns the moment that the crash waited for.
+    /// Cuts the power of the other disks, after the store's disk has lost it. Returns the moment that the crash waited
+    /// for.
     pub(crate) fn complete_crash(&mut self) -> Option<CrashWhen> {
         let pending = self.crash.take();
         let (unsynced, seed) =
@@ -316,7 +319,7 @@ impl Storage {
         [&self.log_disk].into_iter().chain(self.files.values())
     }
 
-    /// Creates the file if it is new.
+    /// Returns the file of this name, and creates it if it is new.
     pub(crate) fn file(&mut self, name: &str) -> FaultyDisk {
         let file = self.files.entry(name.to_owned()).or_default();
         if self.disk.power_is_off() {
@@ -343,7 +346,7 @@ impl Storage {
 }
 
 fn starts_in(file: &[u8], member: MemberId) -> u32 {
-    // Opening writes to the file.
+    // Use a copy, because opening a database writes to its file.
     let copy = FaultyDisk::new();
     copy.put_back(file);
     let database = redb::Builder::new().create_with_backend(copy.mount());
