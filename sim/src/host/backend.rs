@@ -39,7 +39,7 @@ impl SimBackend {
 
     /// Compares the store's contents with the model.
     fn read_back(&mut self) {
-        // A streaming store would spool its state for the log.
+        // On a streaming store, `whole_state` would spool a snapshot for the log.
         let has_streams = self.shared.world().has_streams();
         let state = if has_streams {
             self.store.load().map(StateAt::from)

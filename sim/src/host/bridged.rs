@@ -135,7 +135,8 @@ impl MemberLog {
 }
 
 impl Bridged {
-    /// The library takes each call at once, because the world expects a proposal when the member makes it.
+    /// Makes a call on the log, and passes it to the library at once, because the world expects to see a proposal when
+    /// the member makes it.
     fn call(&mut self, call: impl FnOnce(&mut BridgeLog)) {
         call(&mut self.log);
         let Library { log, calls, .. } = &mut self.library;

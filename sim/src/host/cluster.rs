@@ -33,7 +33,7 @@ pub(super) struct Cluster {
     pub(super) nodes: BTreeMap<MemberId, NodeHandle>,
     /// Each running member's channels, for the modelled log's events and a custom log's messages.
     pub(super) logs: BTreeMap<MemberId, (EventSender, MessageSender)>,
-    /// Filled when a member has opened.
+    /// The request handler of each member that has begun to serve.
     pub(super) services: Services,
     /// Cancels each in-flight call when dropped.
     pub(super) calls: Arc<Mutex<BTreeMap<u64, oneshot::Sender<()>>>>,
@@ -41,7 +41,7 @@ pub(super) struct Cluster {
     pub(super) tasks: BTreeMap<MemberId, JoinHandle<()>>,
     /// The members whose engine was aborted, so that their process runs on without one.
     pub(super) aborted: BTreeSet<MemberId>,
-    /// The operator's calls that must change nothing, since the last membership change.
+    /// The tasks of the operator's calls that must change nothing, spawned since the last membership change.
     mistakes: Vec<JoinHandle<()>>,
     clients: Supervisor,
     /// Serializes membership changes, in the order of their steps.
@@ -127,7 +127,8 @@ impl Cluster {
                 self.remove_service(member);
                 let running = self.tasks.remove(&member).expect("it is up");
                 if let Some(Service::Handle(handle)) = service.filter(|_| by_handle) {
-                    // Its log stays, even past a restart, for an engine that loses it ends anyway.
+                    // Keep the log's channels open, even past a restart. An engine that loses its log exits anyway,
+                    // which would hide an ignored abort.
                     let log = self.logs.get(&member).cloned();
                     handle.abort();
                     let shared = self.shared.clone();
@@ -183,7 +184,7 @@ impl Cluster {
             }
             HostAction::Receive(from, to, bytes) => {
                 if let Some((_, inbox)) = self.logs.get(&to) {
-                    // Its log may not listen.
+                    // The member's log may not be listening.
                     let _ = inbox.send((from, bytes));
                 }
             }
@@ -218,7 +219,7 @@ impl Cluster {
                 lock(&self.calls).remove(&call);
             }
             HostAction::ChangeGroup { member, joins, after } => {
-                // At a member that is down, their timeouts would hold the change up.
+                // The mistaken calls would delay the change while they time out at a member that is down.
                 self.mistakes.drain(..).for_each(|task| task.abort());
                 let operator = self.operator();
                 let turn = self.operator.clone();
@@ -282,7 +283,7 @@ impl Cluster {
         let services = self.services.clone();
         let rpc = lock(&shared.raft).get(&from).and_then(|process| process.forwarder.clone());
         let handle = handle.forwarding(Forwarder { shared, services, from, call, rpc });
-        // Some callers keep a weak one until they need it.
+        // Go through a weak handle, because some callers keep one until they need it.
         handle.downgrade().upgrade().expect("there is a strong one")
     }
 
@@ -329,7 +330,7 @@ impl Cluster {
         });
     }
 
-    /// Watches a member's expired batches, and reads none while the fault of a step lasts.
+    /// Subscribes to a member's expired batches, and reads none while the fault of a step lasts.
     pub(super) fn subscribe(&self, member: MemberId, step: usize, leaves: bool) {
         let Some(handle) = self.handle(member) else { return };
         let shared = self.shared.clone();
@@ -344,7 +345,7 @@ impl Cluster {
                 shared.update(|world| world.batch_taken(member, process, step, &batch));
             }
             if !leaves {
-                // If the engine has ended, the world knows it by then.
+                // If the engine has exited, the world learns that during this delay.
                 shared.time.sleep(RETRY_DELAY).await;
                 shared.update(|world| world.stream_ended(member, process));
             }
@@ -413,7 +414,7 @@ impl Cluster {
     }
 }
 
-/// The rule of the log for which a driver has ended, if any.
+/// The violation of the log's contract with which a driver has exited, if any.
 fn broken_contract(error: &HostError) -> Option<&ContractViolation> {
     let DriverError::Log(error) = &**error.downcast_ref::<Arc<DriverError>>()? else { return None };
     error.downcast_ref()

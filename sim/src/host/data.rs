@@ -1,4 +1,4 @@
-//! The data of the simulated host in redb: what its commands change, in the transactions of the leases.
+//! The simulated host's data in redb. Its commands change the data in the same transactions as the leases.
 
 use lessor::backend::{HostTables, RedbBackend};
 use lessor::{HostCommand, LogIndex};

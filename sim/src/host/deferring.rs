@@ -28,7 +28,7 @@ impl Backend for Deferring {
         self.flushed()?.commit(transaction)
     }
 
-    /// Only the store can reply to a host command.
+    /// Defers all transactions except snapshots and host commands. Only the inner store can reply to a host command.
     fn defer(&mut self, transaction: &Transaction) -> bool {
         let is_command = |change: &Change| matches!(change, Change::Host(..));
         let defers = !transaction.reset && !transaction.changes.iter().any(is_command);

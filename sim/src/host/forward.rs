@@ -54,11 +54,11 @@ impl Forward for Forwarder {
 }
 
 impl Forwarder {
-    /// Forwards a request and its response. No response if the target is absent.
+    /// Forwards a request and its response. There is no response if the leader is not serving.
     async fn carry(self, leader: MemberId, request: Request, mut reply: oneshot::Sender<Answer>) {
         let restored_at = self.shared.world().restored_at();
         self.travel(self.from, leader).await;
-        // Like the log's messages, it does not reach a cluster that was restored meanwhile.
+        // Like the log's messages, the request does not reach a cluster that was restored meanwhile.
         if self.shared.world().restored_at() != restored_at {
             return;
         }

@@ -16,8 +16,8 @@ pub struct Guarantees {
 }
 
 impl Guarantees {
-    /// The host may lose its leases, IDs and fencing tokens when a process ends. Processes still crash and restart,
-    /// but responses from before are no longer held against it.
+    /// The host may lose its leases, IDs and fencing tokens when a process ends. Processes still crash and restart, but
+    /// the checkers then disregard the responses from before.
     #[must_use]
     pub const fn without_durability(self) -> Self {
         Self { durability: false, ..self }
@@ -29,7 +29,7 @@ impl Guarantees {
         Self { replication: false, ..self }
     }
 
-    /// The names of the guarantees that it does not give.
+    /// The names of the guarantees that the host does not give.
     pub(crate) fn waived(self) -> impl Iterator<Item = &'static str> {
         let all = [("durability", self.durability), ("replication", self.replication)];
         all.into_iter().filter(|(_, is_given)| !is_given).map(|(name, _)| name)

@@ -1,5 +1,5 @@
-//! A redb store whose host has keys of its own in the same file: one beside each item, which goes with the lease.
-//! The host may refuse to delete them for a while.
+//! A redb store whose host keeps keys of its own in the same file: one for each item, deleted when its lease ends. The
+//! host may refuse to delete them for a while.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -19,7 +19,7 @@ use crate::env::disk::finish;
 use crate::judge::Kind;
 use crate::model::Store;
 
-/// The keys of the host, each with the index at which a lease got it.
+/// The host's keys, each with the index at which it was attached to a lease.
 const KEYS: TableDefinition<&[u8], u64> = TableDefinition::new("host.keys");
 /// One row: the index of a snapshot that is about to replace everything.
 const REPLACED_AT: TableDefinition<(), u64> = TableDefinition::new("host.replaced-at");
@@ -35,8 +35,8 @@ pub(super) struct KeyedStore {
     held: Store,
     applied: LogIndex,
     turns: Turns,
-    /// At most so many keys that are still to be deleted are gone: after a snapshot the host keeps what
-    /// leases have, and nothing else.
+    /// An upper bound on the keys that await deletion but are already gone, because after a snapshot the host keeps
+    /// only the keys that leases hold.
     tidied: usize,
 }
 
@@ -45,9 +45,10 @@ pub(super) struct KeyedStore {
 pub(super) struct KeyHost {
     shared: Shared,
     pub(super) member: MemberId,
-    /// The keys that a lease gets in the transaction that is being committed. They stay, whatever held them.
+    /// The keys that the transaction being committed attaches to a lease. They are kept even if their previous lease
+    /// ends.
     given: Arc<Mutex<BTreeSet<Item>>>,
-    /// The leases whose keys it was asked to delete since the last check.
+    /// The leases whose keys the host was asked to delete since the last check.
     asked: Arc<Mutex<Vec<LeaseId>>>,
 }
 
@@ -56,7 +57,7 @@ impl KeyHost {
         Self { shared, member, given: Arc::default(), asked: Arc::default() }
     }
 
-    /// Opens the store of the member. If its log is to be in the same file, that makes its commits durable.
+    /// Opens the member's store. If the log is stored in the same file, the log's writes make the commits durable.
     pub(super) fn open(&self, mount: &Mount) -> Result<RedbBackend, BackendError> {
         let store = self.open_file(mount)?;
         let has_commands = self.shared.world().scenario().has_host_commands();
@@ -141,8 +142,8 @@ impl KeyedStore {
         })
     }
 
-    /// The host puts its keys before a lease gets them, and notes which ones are to be detached. That becomes
-    /// durable with the transaction, or never.
+    /// Writes the host's keys before they are attached, and marks those that are to be detached. These writes become
+    /// durable together with the transaction, or never.
     fn prepare(&self, transaction: &Transaction) -> Result<(), redb::Error> {
         let mut after = Store::default();
         after.commit(transaction);
@@ -173,7 +174,7 @@ impl KeyedStore {
         })
     }
 
-    /// The host deletes what was detached, and after a restart or a snapshot what no lease has got.
+    /// Deletes the keys that were detached and, after a restart or a snapshot, those that no lease holds.
     fn tidy(&mut self) -> Result<(), redb::Error> {
         let applied = self.applied.0;
         let mut replaced = false;
@@ -357,9 +358,9 @@ fn failed(error: redb::Error) -> BackendError {
     BackendError::other(error)
 }
 
-/// In place of an index: no lease has it any more.
+/// Replaces a key's index once no lease holds the key.
 const DETACHED: u64 = u64::MAX;
-/// Up to so many items are looked up after each commit.
+/// Each item's key is looked up after a commit only if there are at most this many items.
 const FEW: usize = 64;
 
 #[cfg(test)]

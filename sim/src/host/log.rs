@@ -19,7 +19,7 @@ pub struct SimLog {
     pub(super) source: Source,
 }
 
-/// Where its events come from.
+/// The source of a log's events.
 pub(super) enum Source {
     Modelled(mpsc::UnboundedReceiver<LogEvent>),
     Own(Box<dyn AnyLog>),
@@ -61,7 +61,7 @@ impl Log for SimLog {
     }
 
     fn applied(&mut self, applied: LogIndex) {
-        // It has no effect, so no task is woken.
+        // This call gives the world no work, so no task needs waking.
         self.shared.world().log_may_compact(self.member, applied);
         if let Some(log) = self.own() {
             log.applied(applied);

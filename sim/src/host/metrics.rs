@@ -22,13 +22,13 @@ impl Exporter {
         *lock(&self.0)
     }
 
-    /// Runs a task that has this exporter, and no other.
+    /// Runs a task with this exporter as its only metrics recorder.
     pub(super) async fn export<T>(&self, task: impl Future<Output = T>) -> T {
         let mut task = pin!(task);
         poll_fn(|cx| with_local_recorder(self, || task.as_mut().poll(cx))).await
     }
 
-    /// The log's metrics are not collected.
+    /// Registers one of the engine's metrics. Returns `None` for any other, such as the log's.
     fn register(&self, key: &Key) -> Option<Arc<Shown>> {
         let metric = key.name().parse().ok()?;
         lock(&self.0).get_or_insert_default();

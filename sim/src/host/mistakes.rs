@@ -1,4 +1,4 @@
-//! An operator's calls that must change nothing: refused ones, repeated ones, and those of a wrong program.
+//! An operator's calls that must change nothing: invalid ones, repeated ones, and those in a wrong protocol.
 
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ impl Operator {
         }
     }
 
-    /// Leaves a removed member running until it can know, and tries to add it again.
+    /// Leaves a removed member running until it can have learned of its removal, and then tries to add it again.
     pub(super) async fn verify_removal(&self, leader: MemberId, member: MemberId) {
         self.shared.time.sleep(GOSSIP_TIME).await;
         self.report(AdminCall::AskIfRemoved, member).await;
@@ -110,7 +110,7 @@ impl Operator {
     async fn flood(&self, at: MemberId) -> CallResult {
         let mut oldest = self.connect(at).await.ok_or(None)?;
         let others = async {
-            // So that they arrive between the call's connection and its handshake.
+            // Wait, so that the silent connections arrive between the call's connection and its handshake.
             self.shared.time.sleep(Duration::from_millis(1)).await;
             join_all((0..FLOOD_CONNECTIONS).map(|_| self.connect(at))).await
         };
@@ -130,8 +130,8 @@ impl Operator {
     }
 }
 
-/// No scenario has so many members.
+/// An ID that no member of any scenario has.
 const UNKNOWN: MemberId = MemberId(1_000);
-/// Twice as many as a member lets stay silent.
+/// Twice the number of silent connections that a member keeps open.
 const FLOOD_CONNECTIONS: usize = 256;
 const GOSSIP_TIME: Duration = Duration::from_secs(1);

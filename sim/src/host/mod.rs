@@ -136,7 +136,7 @@ impl Testbed {
         self.run(World::new(scenario), scenario, options)
     }
 
-    /// The same verdict and hash, without rendering the frequent lines of the trace.
+    /// Replays a scenario to the same verdict and hash, without rendering the frequent lines of the trace.
     pub(crate) fn replay_for_verdict(&self, scenario: &Script, options: &Options) -> Report {
         let mut world = World::new(scenario);
         world.hash_only();
@@ -147,7 +147,7 @@ impl Testbed {
         self.try_run(world, scenario, options).unwrap_or_else(|text| panic!("{text}"))
     }
 
-    /// An application can end a run in a way that no second run could confirm. The error describes that.
+    /// Runs a scenario. Returns an error if the application hung or aborted the run, which no second run could confirm.
     #[expect(clippy::disallowed_methods, reason = "nothing runs beside the thread of a replay")]
     pub(crate) fn try_run(
         &self,
@@ -234,7 +234,7 @@ impl Testbed {
                 report
             };
             if let Ok(cluster) = ended {
-                // What follows the end proves nothing, not even by a panic.
+                // Nothing after the end of the run counts, not even a panic.
                 let kill = || runtime.block_on(cluster.kill_all());
                 let _ = std::panic::catch_unwind(std::panic::AssertUnwindSafe(kill));
             }
@@ -259,7 +259,7 @@ impl Testbed {
     }
 }
 
-/// Says what a client has done, and adds the last lines, unless the stuck thread holds the world.
+/// Describes what a client has done, with the last lines of the trace unless the stuck thread holds the world's lock.
 fn abort_text(world: &Mutex<World>, client: Option<usize>, what: &str) -> String {
     let Some(world) = (0..1_000).find_map(|_| world.try_lock().ok()) else {
         return format!("the simulation {what}.");
@@ -357,17 +357,17 @@ struct SharedState {
     changed: Arc<Notify>,
     /// Wakes sleepers, whose remaining time depends on the rate of a clock.
     clock_rate_changed: Notify,
-    /// A process's tokio runtime is about to drop its tasks; see [`Shared::follow_teardowns`].
+    /// Notified when a process's tokio runtime is about to drop its tasks; see [`Shared::follow_teardowns`].
     teardown: Notify,
     time: Time,
     /// The open databases that hold both a member's leases and its log.
     files: Mutex<BTreeMap<MemberId, Weak<Database>>>,
-    /// The store that each engine opened last; dead once it is closed.
+    /// The store that each engine opened last. The `Weak` is dead once the store is closed.
     stores: Mutex<BTreeMap<MemberId, Weak<()>>>,
     raft: Mutex<BTreeMap<MemberId, raft::RaftProcess>>,
-    /// By address.
+    /// The members' listeners, by address.
     listeners: Mutex<BTreeMap<String, platform::Listening>>,
-    /// [`Options::give_up`].
+    /// The flag of [`Options::give_up`].
     cancelled: Arc<AtomicBool>,
     pulse: Arc<Pulse>,
 }
@@ -435,8 +435,9 @@ impl Shared {
         self.update(|world| world.emit(Some(member), kind));
     }
 
-    /// tokio drops a runtime's tasks in an order that depends on their IDs, which all threads draw from one counter. So any
-    /// task that their destructors can wake polls this too, and is woken before them, in a fixed order.
+    /// Wakes at each teardown, and never completes. tokio drops a runtime's tasks in an order that depends on their
+    /// IDs, which all threads draw from one counter. So any task that their destructors can wake polls this too, and is
+    /// woken before them, in a fixed order.
     async fn follow_teardowns(&self) -> std::convert::Infallible {
         loop {
             self.teardown.notified().await;
@@ -472,12 +473,12 @@ impl Shared {
     }
 }
 
-/// A panic ends the run; what the world knows until then is still worth a report.
+/// Locks a mutex, even a poisoned one: a panic ends the run, but the world's state is still worth a report.
 fn lock<T>(world: &Mutex<T>) -> MutexGuard<'_, T> {
     world.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Poll interval when waiting on a lasting state.
+/// The interval at which a task polls for a lasting fault to end.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The delay before a host retries a locked store, or checks whether an engine has exited.
 const RETRY_DELAY: Duration = Duration::from_millis(100);

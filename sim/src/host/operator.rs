@@ -22,7 +22,7 @@ pub(super) struct Operator {
 
 enum Change {
     Failed,
-    /// `was_listed`: an `Admin` saw the member in the leader's status before.
+    /// `was_listed` says whether an `Admin` saw the member in the leader's status before the change.
     Done {
         was_listed: bool,
     },
@@ -129,14 +129,14 @@ impl Operator {
         self.shared.update(|world| world.rebuild(member, restored, dry_run));
     }
 
-    /// What may be found in place of a member's journal.
+    /// Returns damaged versions of a member's journal, each with a description.
     fn damaged_journals(&self, member: MemberId, journal: &[u8]) -> [(&'static str, Vec<u8>); 3] {
         let other = self.shared.world().members().find(|other| *other != member);
         let mut foreign =
             other.map(|other| self.shared.world().disk(other).copy_journal()).unwrap_or_default();
         foreign.truncate(journal.len());
         let mut corrupt = journal.to_vec();
-        // In the header of the first record, which then looks unused.
+        // Change the generation in the first record's header, so that the record looks unused.
         if let Some(generation) = corrupt.get_mut(8) {
             *generation = generation.wrapping_sub(1);
         }
@@ -174,7 +174,7 @@ impl Operator {
             .with_platform(SimPlatform::of_operator(&self.shared, at))
     }
 
-    /// Times out only on a call that a fault may have hit. The audit waits for any other.
+    /// Awaits a call, with a timeout only if a fault may have hit it. The audit waits for any other call.
     pub(super) async fn unless_impaired<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         let sent = self.shared.world().operator_calls();
         let mut work = std::pin::pin!(work);

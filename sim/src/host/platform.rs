@@ -30,7 +30,7 @@ pub(super) struct SimPlatform {
 pub(super) type Listening = (MemberId, mpsc::UnboundedSender<Socket>);
 
 impl SimPlatform {
-    /// Call it from the member's process.
+    /// Returns the platform of the member's current process. Call it from that process.
     pub(super) fn of_member(shared: &Shared, member: MemberId) -> Arc<Self> {
         let node = madsim::runtime::Handle::current().get_node(madsim::plugin::node());
         let process = shared.world().process_number(member);

@@ -15,7 +15,7 @@ use super::{HostError, Mount, Shared, lock};
 use crate::env::disk::finish;
 use crate::judge::ClusterEvent;
 
-/// What the stages of a member's start-up leave for each other.
+/// The state that the stages of a member's start-up pass to each other.
 #[derive(Default)]
 pub(super) struct RaftProcess {
     pub(super) spools: Spools,
@@ -44,14 +44,14 @@ pub(super) fn open(mut seat: LogSeat) -> Result<Box<dyn AnyLog>, HostError> {
     startup.settings.keep = tuning.keep;
     let database = match seat.store() {
         Some(store) => store,
-        // It also recreates a file that a power cut left half created.
+        // `with_storage` also recreates a file that a power cut left half created.
         None => RedbBackend::with_storage(seat.disk())?.database(),
     };
     let mut process = lock(&shared.raft).remove(&member).unwrap_or_default();
     let has_streams = shared.world().has_streams();
     let (group, log): (_, Box<dyn AnyLog>) = if has_streams {
         let transport = finish(startup.bind())?;
-        // Small, so that it fills up.
+        // The journal is small, so that it fills up.
         let blocks = 2 << (seat.random() % 5);
         let journal = Box::new(shared.world().disk(member).journal(blocks));
         let (log, server) = startup.open_log(
@@ -95,7 +95,7 @@ pub(super) fn serve(shared: &Shared, member: MemberId, handle: Handle) -> Handle
     }
 }
 
-/// The remedy that the product names for the error with which a member has ended.
+/// The remedy that `lessor-raft` gives for the error with which a member has exited.
 pub(super) fn remedy_of(error: &HostError) -> Option<Remedy> {
     let of_start = || error.downcast_ref().map(OpenError::remedy);
     let of_log = || error.downcast_ref().map(RaftError::remedy);

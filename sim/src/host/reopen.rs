@@ -9,7 +9,7 @@ use crate::env::disk::{FaultyDisk, Mount, finish};
 use crate::model::HostData;
 use crate::world::Recovered;
 
-/// As a power cut of the whole cluster would leave them now.
+/// Checks recovery from all disks, as a power cut of the whole cluster would leave them now.
 pub(super) fn all(shared: &Shared) {
     shared.update(|world| {
         let has_commands = world.scenario().has_host_commands();
@@ -17,7 +17,7 @@ pub(super) fn all(shared: &Shared) {
     });
 }
 
-/// Those that were taken at a member's fsyncs.
+/// Checks recovery from the images that were taken at a member's fsyncs.
 pub(super) fn images(shared: &Shared, member: MemberId) {
     shared.update(|world| {
         let has_commands = world.scenario().has_host_commands();
@@ -42,7 +42,8 @@ fn recover(mut store: RedbBackend, disk: &FaultyDisk) -> Result<Recovered, HostE
     Ok(Recovered { stored, data, log, detached: None })
 }
 
-/// Each of the two steps meets an I/O error, which must make it fail or leave its result unchanged.
+/// Recovers a store, and then detaches it from its group. An I/O error is injected into each step, which must then fail
+/// or return the same result.
 fn recover_and_detach(
     disk: &FaultyDisk,
     has_commands: bool,
@@ -57,7 +58,7 @@ fn recover_and_detach(
     Ok(Recovered { detached: Some(load(&mut open(disk, has_commands)?)?), ..recovered })
 }
 
-/// Runs a step whose disk fails after so many operations, and repeats it if it fails by that.
+/// Runs a step with an I/O error injected after `operations` disk operations, and repeats it if that makes it fail.
 fn despite_io_error<T>(
     disk: &FaultyDisk,
     has_commands: bool,

@@ -58,7 +58,7 @@ impl Runtime for SimRuntime {
         let member = self.member;
         let process = shared.world().process_number(member);
         shared.world().blocked(member, process, true);
-        // A task of its own: a worker thread continues after the caller stops waiting.
+        // The work gets a task of its own, because a worker thread continues after the caller stops waiting.
         let task = madsim::task::spawn(async move {
             while !shared.check_cancelled() && shared.world().has_pending_injection() {
                 madsim::task::yield_now().await;
@@ -94,7 +94,7 @@ impl Runtime for SimRuntime {
             match task.await {
                 // After a power loss within a poll, the engine runs on until it yields. It must acknowledge nothing.
                 Ok(result) if !shared.world().power_is_off(member) => result,
-                // Its machine has lost its power, or its process was killed.
+                // The member's machine has lost its power, or its process was killed.
                 Ok(_) | Err(_) => std::future::pending().await,
             }
         }

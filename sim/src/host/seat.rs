@@ -95,7 +95,7 @@ async fn call(handle: &Handle, request: Request) -> Result<Response, CallError> 
         Request::LeaseOf { item } => handle.lease_of(item).await.map(Response::LeaseOf),
         Request::Promote => handle.promote().await.map(done),
         Request::Demote => handle.demote().await.map(done),
-        // Its method returns only part of the response, and the checkers need all of it.
+        // The handle's own method for this returns only part of the response, and the checkers need all of it.
         Request::TimeToLive { .. } => handle.request(request).await,
     }
 }
@@ -166,7 +166,7 @@ impl Seat {
     ///
     /// # Panics
     ///
-    /// If it was taken before.
+    /// If the log or the network was taken before.
     pub fn log(&mut self) -> Result<SimLog, HostError> {
         let (events, inbox) = self.ends.take().expect("a log has one end at each member");
         let shared = self.shared.clone();
@@ -186,7 +186,7 @@ impl Seat {
     ///
     /// # Panics
     ///
-    /// If it or the log was taken before.
+    /// If the network or the log was taken before.
     #[must_use]
     pub fn network(&mut self) -> Network {
         let (_, inbox) = self.ends.take().expect("a member has one end of the network");

@@ -24,9 +24,9 @@ pub(super) struct Socket {
 
 /// Sees the bytes at a client's end of a connection.
 pub trait Decoder: Send {
-    /// The client is about to send these.
+    /// The client is about to send these bytes.
     fn handle_sent(&mut self, bytes: &[u8]);
-    /// These have reached the client's socket.
+    /// These bytes have reached the client's socket.
     fn handle_received(&mut self, bytes: &[u8]);
     /// Nothing more reaches the client. Only the first call counts.
     fn handle_end(&mut self, end: ConnectionEnd);
@@ -35,23 +35,23 @@ pub trait Decoder: Send {
 /// How a client's connection has ended.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum ConnectionEnd {
-    /// The client has closed it.
+    /// The client has closed the connection.
     Closed,
-    /// The other side has closed it.
+    /// The peer has closed the connection.
     ClosedByPeer,
-    /// It was reset.
+    /// The connection was reset.
     Reset,
-    /// The client's kernel has given up on it.
+    /// The client's kernel has timed the connection out.
     TimedOut,
 }
 
 struct Decoding {
     decoder: Box<dyn Decoder>,
-    /// How many bytes it has seen that the pipe has not taken yet. The writer offers them again.
+    /// How many bytes the decoder has seen that the pipe has not accepted yet. The writer will offer them again.
     ahead: usize,
 }
 
-/// The way from one end of a connection to the other.
+/// The network path from one end of a connection to the other.
 #[derive(Clone)]
 pub(super) struct Link {
     shared: Shared,
@@ -82,7 +82,7 @@ struct Direction {
 #[derive(Default)]
 struct Waiter {
     slot: Arc<WakerSlot>,
-    /// When a timer wakes it.
+    /// When a timer wakes the waiting task.
     armed: Duration,
 }
 
@@ -102,7 +102,7 @@ impl Socket {
         }
     }
 
-    /// The ends at `from` and at `to`.
+    /// Creates a connection, and returns its ends at `from` and at `to`.
     pub(super) fn pair(shared: &Shared, from: Endpoint, to: Endpoint) -> [Self; 2] {
         let [there, back] = [(from, to, true), (to, from, false)].map(|(from, to, dials)| {
             let pipe = Pipe::new(shared.now(), from, to, dials);
@@ -156,7 +156,7 @@ impl Socket {
         }
     }
 
-    /// Its bytes are in no protocol that the simulator knows.
+    /// Marks the socket as a custom host's, whose protocol the simulator cannot decode.
     #[cfg(all(tokio_unstable, target_os = "linux"))]
     pub(super) fn of_custom_host(self) -> Self {
         lock(&self.incoming).pipe.set_opaque();
@@ -168,7 +168,7 @@ impl Socket {
         lock(&self.incoming).pipe.ends().0
     }
 
-    /// Those of the tasks that wait to read and to write.
+    /// The wakers of the tasks that wait to read and to write.
     pub(super) fn wakers(&self) -> [Weak<WakerSlot>; 2] {
         [&lock(&self.incoming).reader.slot, &lock(&self.outgoing).writer.slot].map(Arc::downgrade)
     }
@@ -182,7 +182,7 @@ impl Socket {
         }
     }
 
-    /// If bytes find their reader gone, an RST ends the opposite direction.
+    /// Ends the opposite direction with an RST, if bytes were sent to a reader that is gone.
     fn reset_if_rejected(&self, sent: &Pipe, back: &Mutex<Direction>) {
         if let Some(at) = sent.rejected_at() {
             let back = &mut *lock(back);
@@ -193,7 +193,7 @@ impl Socket {
 }
 
 impl Waiter {
-    /// Segments arrive in order, so a timer that is already set is never too late.
+    /// Sets a timer unless one is pending. Segments arrive in order, so a pending timer is never too late.
     fn wake_at(&mut self, shared: &Shared, at: Option<Duration>) {
         if let Some(at) = at
             && self.armed <= shared.now()
@@ -288,7 +288,7 @@ impl AsyncWrite for Socket {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        // A fault that waits for a request must take effect before that is sent.
+        // Decode first, because a fault that waits for a request must take effect before the request is sent.
         if let Some(Decoding { decoder, ahead }) = &mut self.decoding
             && *ahead < bytes.len()
         {

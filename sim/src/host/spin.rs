@@ -10,9 +10,10 @@ use lessor::MemberId;
 
 use super::Shared;
 
-/// A chunked apply or an index build yields once for each chunk, which is far less often.
+/// A task spins if it is polled this often without progress. A chunked apply or an index build yields once for each
+/// chunk, which is far less often.
 const POLLS: u32 = 500_000;
-/// A task that is merely idle takes longer than this for so many polls.
+/// A task that is merely idle takes longer than this to be polled `POLLS` times.
 const WINDOW: Duration = Duration::from_secs(1);
 
 /// Runs a task of a member, and ends the run if the task spins.

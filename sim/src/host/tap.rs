@@ -20,7 +20,8 @@ pub struct Tap {
 }
 
 impl Tap {
-    /// A killed process may get one more turn. If the member has restarted by then, that must not count for the new one.
+    /// Calls `show`, unless the member has restarted. A killed process may get one more turn, which must not count for
+    /// the new process.
     fn show(&self, show: impl FnOnce(&mut World)) {
         let mut world = self.shared.world();
         if world.process_number(self.member) == self.process {

@@ -64,7 +64,7 @@ pub struct Testbed {
     hosts: BTreeMap<PartName, Arc<dyn AnyHost>>,
     /// `None` is the modelled log.
     logs: BTreeMap<PartName, Option<Arc<LogOpener>>>,
-    /// Overrides the generator's choice.
+    /// The store of generated scenarios, if it overrides the generator's choice.
     store: Option<PartName>,
     host: Option<PartName>,
     log: Option<PartName>,
@@ -73,7 +73,7 @@ pub struct Testbed {
     arguments: Vec<String>,
     checkers: Registry,
     pub(super) application: Arc<dyn AnyApplication>,
-    /// If false, the `recipes` step starts them.
+    /// Whether the clients start with the run. If false, the `recipes` step starts them.
     pub(super) starts_clients: bool,
     /// Whether each host has a tokio runtime.
     pub(super) has_tokio: bool,

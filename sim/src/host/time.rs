@@ -36,7 +36,7 @@ impl Time {
         START_MICROS + u64::try_from(self.elapsed().as_micros()).expect("a run is short")
     }
 
-    /// Takes at least 1 ms, like tokio's.
+    /// Sleeps for at least 1 ms, like tokio's `sleep`.
     pub(super) fn sleep(&self, duration: Duration) -> Sleep {
         Sleep { timer: self.0.sleep(duration), slot: None }
     }

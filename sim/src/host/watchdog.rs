@@ -16,9 +16,9 @@ const POLLS: u32 = 40;
 pub(super) struct Pulse {
     now: AtomicU64,
     thread: OnceLock<Thread>,
-    /// One more than the client whose code runs, or 0.
+    /// The index of the client whose code is running, plus one; 0 if there is none.
     client: AtomicUsize,
-    /// Why the run was given up.
+    /// Why the run was aborted.
     pub(super) aborted: OnceLock<String>,
 }
 

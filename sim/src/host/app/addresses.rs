@@ -8,12 +8,13 @@ use lessor::MemberId;
 
 use crate::world::{Endpoint, World};
 
-/// The port of a server program, as etcd's.
+/// The port of a server program, the same as etcd's.
 pub(super) const SERVER_PORT: u16 = 2379;
 /// The port for `lessor_raft::connect`.
 pub(super) const NATIVE_PORT: u16 = 7401;
 
-/// In the block that RFC 2544 reserves for tests, so that no program's own setting names one by chance.
+/// The base of the members' addresses. RFC 2544 reserves this block for tests, so no program's own settings name one of
+/// them by chance.
 const MEMBERS: u32 = Ipv4Addr::new(198, 18, 0, 0).to_bits();
 const CLIENTS: u32 = Ipv4Addr::new(198, 19, 0, 1).to_bits();
 
@@ -40,7 +41,7 @@ pub(super) fn split(address: &str) -> io::Result<(&str, u16)> {
     parts.ok_or_else(|| io::Error::other(format!("{address:?} is not HOST:PORT")))
 }
 
-/// By their names in lower case.
+/// The addresses of all machines, by their names in lower case.
 pub(super) fn hosts(world: &World) -> BTreeMap<String, Ipv4Addr> {
     machines(world).map(|(name, endpoint)| (name.to_ascii_lowercase(), of(endpoint))).collect()
 }

@@ -32,12 +32,12 @@ pub(crate) struct Application<S> {
     /// Wraps a member's store once more, and returns the server program that reads it.
     pub(crate) server: Option<Box<OpenServer<S>>>,
     pub(crate) monitor: Option<fn() -> Arc<dyn Monitor>>,
-    /// Those of the host that the simulation tests. Empty if it tests only its clients.
+    /// The knobs of the host under test. Empty if the simulation tests only its clients.
     pub(crate) knobs: Vec<Knob>,
     pub(crate) options: ProcessOptions,
 }
 
-/// What holds for all processes of a run.
+/// The options that apply to all processes of a run.
 #[derive(Clone, Default)]
 pub(crate) struct ProcessOptions {
     /// Whether the members run server programs.
@@ -96,7 +96,7 @@ impl<S: Debug + Send + 'static> Application<S> {
     }
 }
 
-/// An [`Application`] with any state.
+/// An [`Application`] whose state type is erased.
 pub(crate) trait AnyApplication: Send + Sync {
     fn names(&self) -> Vec<String>;
     fn knobs(&self) -> &[Knob];
@@ -109,7 +109,7 @@ pub(crate) struct Run {
     pub(super) start: Arc<dyn Fn(Process, Handle) -> Running + Send + Sync>,
     pub(super) network: Arc<ClientNetwork>,
     pub(super) options: Arc<ProcessOptions>,
-    /// For the members that have just opened their store, if they run server programs.
+    /// The server programs of the members that have just opened their store; `None` if the members run none.
     pub(super) programs: Option<Arc<Mutex<BTreeMap<MemberId, MachineProgram>>>>,
     pub(super) finish: Box<dyn Fn(&Shared)>,
     pub(in crate::host) wrap_store: Arc<WrapStore>,
@@ -167,7 +167,7 @@ impl<S: Debug + Send + 'static> AnyApplication for Application<S> {
                 }
             }),
             finish: Box::new(move |shared| {
-                // A client has the first half of the calm end to recover.
+                // A client may use the first half of the time after the faults to recover.
                 let faults_end = shared.world().faults_end();
                 let since = faults_end + shared.now().saturating_sub(faults_end) / 2;
                 let warnings = monitor.as_ref().map(|monitor| monitor.warnings(since));

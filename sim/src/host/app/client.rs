@@ -15,7 +15,7 @@ use super::state::RunState;
 use super::storage::Storage;
 use crate::world::CallFault;
 
-/// Why a client has ended. It is restarted a second later.
+/// The error with which a client exits. The client is restarted a second later.
 pub type ClientError = Box<dyn std::error::Error + Send + Sync>;
 
 /// One process of the application, in a [`Simulation`](crate::Simulation) with the shared state `S`.
@@ -28,19 +28,19 @@ pub struct Client<S> {
 }
 
 impl<S: Debug + Send + 'static> Client<S> {
-    /// The name that the test gave it.
+    /// The name that the test gave this client.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Its connection to the cluster. [`Handle::executor`] has its clock, tasks and random numbers.
+    /// The client's connection to the cluster. [`Handle::executor`] has its clock, tasks and random numbers.
     #[must_use]
     pub fn handle(&self) -> &Handle {
         &self.handle
     }
 
-    /// Sleeps by its own clock.
+    /// Sleeps for a duration on the client's own clock.
     pub async fn sleep(&self, duration: Duration) {
         self.handle.executor().sleep(duration).await;
     }
@@ -51,8 +51,8 @@ impl<S: Debug + Send + 'static> Client<S> {
         self.process.shared.now()
     }
 
-    /// Reads its wall clock, which is up to 250 ms off, and which faults step forward and back. `SystemTime::now` is the
-    /// same in all processes, and never steps.
+    /// Reads the client's wall clock, which is up to 250 ms off, and which faults step forward and back.
+    /// `SystemTime::now` is the same in all processes, and never steps.
     #[must_use]
     pub fn system_time(&self) -> SystemTime {
         let shared = &self.process.shared;
@@ -66,7 +66,7 @@ impl<S: Debug + Send + 'static> Client<S> {
     /// Completes once the process is asked to stop, as by SIGTERM. Unless `main` returns within a grace period, which
     /// the seed picks, the process is then killed. Either way it restarts a second later.
     ///
-    /// A process is asked only after it has called this.
+    /// The simulator asks a process to stop only after it has called this method.
     pub fn stop_requested(&self) -> impl Future<Output = ()> + Send + use<S> {
         let process = self.process.clone();
         if process.is_alive() {
@@ -75,7 +75,7 @@ impl<S: Debug + Send + 'static> Client<S> {
         async move { drop(process.unstopped.acquire().await) }
     }
 
-    /// Its own storage, which survives restarts.
+    /// The client's own storage, which survives restarts.
     #[must_use]
     pub fn storage(&self) -> Storage {
         Storage(self.process.clone())
@@ -147,7 +147,8 @@ impl<S: Debug + Send + 'static> Client<S> {
         let state = self.state.clone();
         let called = shared.now();
         let [there, hold, back] = shared.update(|world| world.client_calls(client, &label));
-        // A task, because a process can pause between two instructions: no check at an `await` can hold the call back.
+        // The call runs in a task of its own, because a real process can pause between two instructions: no check at an
+        // `await` can hold the call back.
         let call = self.network.spawn(async move {
             process.run(async {}).await?;
             shared.time.sleep(there).await;

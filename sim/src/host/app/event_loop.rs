@@ -21,22 +21,22 @@ use crate::world::World;
 
 pub(super) struct EventLoop {
     shared: Shared,
-    /// Faults change a member's clock.
+    /// Looks up the process's clock in each turn, because faults change a member's clock.
     clock: Box<dyn Fn(&World) -> Clock + Send + Sync>,
     driver: Arc<WakerSlot>,
     handle: Handle,
-    /// A task has ended in a panic.
+    /// Whether a task has ended in a panic.
     has_failed: Arc<AtomicBool>,
-    /// `None` once it is shut down.
+    /// `None` once the runtime is shut down.
     running: Mutex<Option<Running>>,
 }
 
 /// In which order a runtime polls its ready tasks.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum TaskOrder {
-    /// As they were woken.
+    /// Tasks are polled in the order in which they were woken.
     Fifo,
-    /// Any may be overtaken, as on a runtime with several threads.
+    /// Any task may be overtaken, as on a runtime with several threads.
     Varied,
 }
 
@@ -48,13 +48,13 @@ impl TaskOrder {
 
 struct Running {
     runtime: event_loop::EventLoop,
-    /// The reading of the process's clock that tokio's has been advanced to.
+    /// The reading of the process's clock to which tokio's clock has been advanced.
     reading: Instant,
-    /// The true time of the driver's next wake-up; past if none is planned.
+    /// The true time of the driver's next wake-up; in the past if none is scheduled.
     armed: Duration,
     /// The true time of the last turn.
     last_turn: Duration,
-    /// Since virtual time last passed between two turns.
+    /// The number of turns since the process last waited between two turns.
     busy_turns: u32,
     has_io: bool,
 }
@@ -118,7 +118,7 @@ impl EventLoop {
         let (output, sleep) = running.tick(clock.read(now), tasks, poll);
         let has_waited = now - std::mem::replace(&mut running.last_turn, now) > BUSY_GAP;
         running.busy_turns = if has_waited { 0 } else { running.busy_turns + 1 };
-        // Virtual time hardly passes meanwhile, so such a loop would hang the test.
+        // Virtual time hardly passes in a busy loop, so one would hang the test.
         assert!(
             running.busy_turns < 300_000,
             "a client's tasks were polled 300,000 times without all of them waiting; sleep in the loop"
@@ -162,7 +162,7 @@ impl Drop for EventLoop {
 }
 
 impl Running {
-    /// Also returns how long the runtime can sleep afterwards.
+    /// Runs one tick. Returns the result of `poll`, and how long the runtime can sleep afterwards.
     fn tick<T>(
         &mut self,
         reading: Instant,
@@ -183,7 +183,8 @@ impl Running {
         }
         let sleep = self.runtime.next_sleep();
         let unparker = self.runtime.unparker();
-        // The unpark prevents that skip. Outside a tick, either call would use up the notification of the next wake-up.
+        // The unpark keeps the paused clock from skipping to the next timer. Outside a tick, either call would use up
+        // the notification of the next wake-up.
         self.runtime.tick_with(0, || {
             tokio::time::pause();
             unparker.unpark();
@@ -202,5 +203,6 @@ fn exhaust_budget() {
 }
 
 const YIELD_PERCENT: u32 = 20;
-/// madsim's clock moves by up to 100 ns for each poll, also of other processes.
+/// A longer gap between two turns counts as waiting. madsim's clock moves by up to 100 ns for each poll, including the
+/// polls of other processes.
 const BUSY_GAP: Duration = Duration::from_micros(10);

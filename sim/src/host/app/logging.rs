@@ -19,7 +19,8 @@ thread_local! {
     static CURRENT: RefCell<Option<Process>> = const { RefCell::new(None) };
 }
 
-/// With a single dispatcher, `tracing` disables a call site for good if another thread reaches it first.
+/// There are two dispatchers, because with a single one `tracing` disables a call site permanently if another thread
+/// reaches it first.
 static DISPATCHERS: LazyLock<[Dispatch; 2]> =
     LazyLock::new(|| [(); 2].map(|()| tracing_subscriber::registry().with(ToTrace).into()));
 
@@ -28,8 +29,8 @@ static DISPATCHERS: LazyLock<[Dispatch; 2]> =
 pub(crate) struct LogFilter(Option<Targets>);
 
 impl LogFilter {
-    /// Also installs the logger. `log` has one for the whole program, and a test that installs its own afterwards would
-    /// panic, so that cannot be the default.
+    /// Parses a filter, and installs the logger. That cannot be the default: `log` has one logger for the whole
+    /// program, so a test that installs its own afterwards would panic.
     pub(crate) fn install(directives: &str) -> Result<Self, String> {
         static IS_INSTALLED: LazyLock<bool> = LazyLock::new(|| {
             log::set_logger(&ToTrace).map(|()| log::set_max_level(log::LevelFilter::Trace)).is_ok()
@@ -52,7 +53,7 @@ pub(super) fn capture<T>(process: &Process, poll: impl FnOnce() -> T) -> T {
     output
 }
 
-/// A span must be closed under the dispatcher that has opened it.
+/// Runs `work` under the simulator's dispatcher. A span must be closed under the dispatcher that has opened it.
 pub(super) fn dispatch<T>(work: impl FnOnce() -> T) -> T {
     tracing::dispatcher::with_default(&DISPATCHERS[0], work)
 }
@@ -68,7 +69,7 @@ fn is_of_application(target: &str, level: Level) -> bool {
     }
 }
 
-/// On the hosts of an operator, our own crates are the application.
+/// Whether to log this for an operator's hosts, where lessor's own crates are the application.
 fn is_of_host(target: &str, level: Level) -> bool {
     target.starts_with("lessor") && level <= Level::WARN
 }
@@ -80,7 +81,7 @@ fn has_hosts() -> bool {
     CURRENT.try_with(has_hosts) == Ok(true)
 }
 
-/// `None` if the test has no filter.
+/// Whether a line passes the test's filter; `None` if the test has no filter.
 fn passes_filter(target: &str, level: Level) -> Option<bool> {
     let passes = |current: &RefCell<Option<Process>>| {
         Some(current.borrow().as_ref()?.options.log_filter.0.as_ref()?.would_enable(target, &level))

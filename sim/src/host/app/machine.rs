@@ -33,7 +33,7 @@ pub struct Host {
     client: usize,
 }
 
-/// One life of a program on a [`Host`]. Its tasks run on the operator's tokio runtime, until it ends.
+/// One run of a program on a [`Host`]. Its tasks run on the operator's tokio runtime until the process ends.
 #[derive(Clone)]
 pub struct Process {
     life: process::Process,
@@ -47,7 +47,7 @@ pub struct Process {
 /// What interrupts a process at a step on its disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Interruption {
-    /// The page cache survives.
+    /// The process is killed, and the page cache survives.
     Kill,
     /// Unsynced writes are kept, dropped or torn.
     PowerCut,
@@ -71,7 +71,7 @@ impl<S: Debug + Send + 'static> Client<S> {
         self.process.shared.world().scenario().steps.iter().filter_map(episode).collect()
     }
 
-    /// The host with this name, which is added if it is new. Its segments take up to `max_latency`.
+    /// Returns the host with this name, and adds it if it is new. Its TCP segments take up to `max_latency`.
     #[doc(hidden)]
     #[must_use]
     pub fn host(&self, name: &str, max_latency: Duration) -> Host {
@@ -81,7 +81,7 @@ impl<S: Debug + Send + 'static> Client<S> {
 }
 
 impl Host {
-    /// Starts a process without a task. End the last one on this volume first.
+    /// Starts a process that has no task yet. End the previous process on this volume first.
     #[must_use]
     pub fn boot(&self, volume: &Volume) -> Process {
         volume.0.disarm_io_error();
@@ -106,30 +106,30 @@ impl Host {
         }
     }
 
-    /// Adds a line to its lane.
+    /// Adds a line to the host's lane in the timeline.
     pub fn note(&self, text: &str) {
         self.operator.shared.world().client_note(self.client, "process", text);
     }
 
-    /// Holds all bytes to and from the other hosts for so long.
+    /// Partitions this host from the others for `lasts`. Their bytes are delayed, not lost.
     pub fn isolate(&self, lasts: Duration) {
         self.operator.shared.update(|world| world.isolate_host(self.client, lasts));
     }
 }
 
 impl Process {
-    /// Whether it has exited, or was killed.
+    /// Whether the process has exited, or was killed.
     #[must_use]
     pub fn has_ended(&self) -> bool {
         !self.life.is_alive()
     }
 
-    /// Runs work as part of the process. `None` if that ends first.
+    /// Runs `work` as part of the process. Returns `None` if the process ends first.
     pub async fn run<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         self.life.run(work).await
     }
 
-    /// Ends its tasks, closes its sockets and releases its locks.
+    /// Ends the process's tasks, closes its sockets and releases its locks.
     pub fn end(&self) {
         if self.life.is_alive() {
             self.life.kill();
@@ -162,7 +162,7 @@ impl Process {
         }
     }
 
-    /// Injects a fault after so many fsyncs and changes of a length or a name.
+    /// Injects a fault after `steps` steps on the disk. A step is an fsync, or a change of a file's length or name.
     pub fn arm(&self, steps: usize, how: Interruption) {
         if self.has_ended() {
             return;
@@ -175,7 +175,7 @@ impl Process {
         });
     }
 
-    /// Lets so many operations on its disk succeed, reads among them, and fails the next.
+    /// Lets `operations` disk operations succeed, including reads, and fails the next one.
     pub fn arm_io_error(&self, operations: usize) {
         self.life.note(
             "fault",
@@ -193,7 +193,7 @@ impl Process {
         self.disk.disarm_io_error() || has_met_trap
     }
 
-    /// Fills its disk, until the process ends or this is called with `false`.
+    /// Makes the disk full, until the process ends or this is called with `false`.
     pub fn set_disk_full(&self, is_full: bool) {
         self.life
             .note("fault", if is_full { "its disk is full" } else { "its disk has room again" });

@@ -13,7 +13,7 @@ use crate::host::Shared;
 use crate::host::time::WakerSlot;
 use crate::world::World;
 
-/// The runtime's tasks and sockets end when `host` returns or is dropped.
+/// Runs `host` in its own tokio runtime, whose tasks and sockets end when `host` returns or is dropped.
 pub(in crate::host) async fn on_tokio<F: Future>(
     shared: Shared,
     member: MemberId,
@@ -40,7 +40,7 @@ pub(in crate::host) async fn on_tokio<F: Future>(
         assert!(!tokio.take_task_panic(), "a task has panicked");
         output
     });
-    // The turn after a change of the clock's rate sets the timer anew.
+    // A change of the clock's rate causes a turn, which rearms the timer.
     let follow_clock = async {
         loop {
             shared.clock_rate_changed.notified().await;

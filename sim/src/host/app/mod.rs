@@ -40,5 +40,5 @@ pub use self::storage::Storage;
 pub(super) use self::supervisor::Supervisor;
 pub(super) use self::system::{control_threads, reserve_descriptors};
 
-/// Begins the line with which a process of the test program reports the turn and the code of a client's `exit`.
+/// The prefix of the line in which a process of the test program reports the turn and the code of a client's `exit`.
 pub(crate) const EXIT_MARKER: &str = "lessor-sim: exit in turn ";

@@ -12,11 +12,11 @@ use crate::host::socket::{Decoder, Link};
 use crate::scenario::client_fault::ClientWindow;
 use crate::world::{Route, Warning};
 
-/// Each run has one.
+/// Observes the clients' connections to the members. Each run has its own monitor.
 pub trait Monitor: Any + Send + Sync {
-    /// A client has connected to a member.
+    /// Returns the decoder for a client's new connection to a member.
     fn decoder(self: Arc<Self>, connection: Connection) -> Box<dyn Decoder>;
-    /// At the end of the run, the clients that have been stuck since this time or longer.
+    /// Returns a warning for each client that has been stuck since this time or longer. Called at the end of the run.
     fn warnings(&self, since: Duration) -> Vec<Warning>;
 }
 
@@ -42,21 +42,21 @@ impl Connection {
     }
 }
 
-/// A step of a client that only its server's protocol can tell.
+/// A client's action that can be recognized only by decoding its server's protocol.
 pub enum Observation<'a> {
-    /// It sends a renew, by the RPC of this name.
+    /// The client sends a renew, by the RPC of this name.
     Renew(&'a str),
-    /// It sends another request.
+    /// The client sends any other request, by the RPC of this name.
     Request(&'a str),
-    /// It asks for a lease with this TTL.
+    /// The client requests a lease with this TTL.
     Grant(Duration),
-    /// A response of this RPC is in flight to it.
+    /// A response of this RPC is in flight to the client.
     Response(&'a str),
-    /// It has got this lock or leadership, with this token.
+    /// The client has acquired this lock or leadership, with this token.
     Acquired(Item, LogIndex),
-    /// A line for its lane.
+    /// A line for the client's lane in the timeline.
     Call(&'a str),
-    /// Its server has imitated this behaviour of etcd. A failure lists these first.
+    /// The client's server has imitated this behaviour of etcd. A failure report lists these first.
     Deviation(&'a str),
 }
 
@@ -74,13 +74,13 @@ impl Caller {
         self.0.shared.world().clients.name(self.0.client).to_owned()
     }
 
-    /// Tells it from the other processes of the run.
+    /// An ID that is unique among the processes of the run.
     #[must_use]
     pub fn id(&self) -> (usize, u64) {
         (self.0.client, self.0.number)
     }
 
-    /// Whether it has not ended.
+    /// Whether the process has not ended.
     #[must_use]
     pub fn is_alive(&self) -> bool {
         self.0.is_alive()
@@ -92,7 +92,7 @@ impl Caller {
         self.0.shared.now()
     }
 
-    /// Reports one of its steps.
+    /// Reports an action of this process.
     pub fn observe(&self, observation: &Observation<'_>) {
         use ClientWindow::{Renew, Request, Response};
         let client = self.0.client;

@@ -30,7 +30,7 @@ use crate::world::Endpoint;
 pub struct Listener(pub(super) mpsc::UnboundedReceiver<DuplexStream>);
 
 impl Listener {
-    /// Waits for the next connection. Cancelling it loses none.
+    /// Waits for the next connection. Cancel-safe.
     ///
     /// # Errors
     ///
@@ -48,32 +48,32 @@ impl Stream for Listener {
     }
 }
 
-/// What is in flight outside the clients' processes.
+/// The ports, connections and calls in flight, which exist outside the clients' processes.
 #[derive(Default)]
 pub(super) struct ClientNetwork {
-    /// Its tasks neither pause nor end with a client.
+    /// The node for tasks that must neither pause nor end with a client.
     node: OnceLock<NodeHandle>,
-    /// By client and port.
+    /// The clients' listeners, by client and port.
     ports: Mutex<BTreeMap<(usize, u16), Port>>,
-    /// By member and port.
+    /// The members' listeners, by member and port.
     servers: Mutex<BTreeMap<(MemberId, u16), MemberPort>>,
     monitor: Mutex<Option<Arc<dyn Monitor>>>,
-    /// Of both ends of each open connection.
+    /// The wakers of both ends of each open connection.
     wakers: Mutex<Vec<Weak<WakerSlot>>>,
 }
 
 /// The number of the process that listens, and its listener.
 type MemberPort = (u64, Arc<Accept>);
 
-/// Takes the client, and the server's end of its connection.
+/// Accepts a connection, given the client's process and the server's end of the connection.
 type Accept = dyn Fn(&Process, Origin, Socket) + Send + Sync;
 
 /// How a client has connected.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Origin {
-    /// Through code of the simulator, which sees its calls.
+    /// The client connected through the simulator's code, which sees its calls.
     Seam,
-    /// By its own code, so only the server sees them.
+    /// The client connected through a socket of its own, so only the server sees its calls.
     Socket,
 }
 
@@ -236,7 +236,8 @@ impl ClientNetwork {
         Ok(near.with_decoder(monitor.decoder(connection)))
     }
 
-    /// Relays a socket for a task of tokio. That must not own one, because tokio drops its tasks in no fixed order.
+    /// Relays a socket to a stream for a tokio task. Such a task must not own the socket, because tokio drops its tasks
+    /// in no fixed order.
     pub(super) fn adapt(
         &self,
         shared: &Shared,
@@ -244,7 +245,7 @@ impl ClientNetwork {
     ) -> DuplexStream {
         let (stream, mut relay) = tokio::io::duplex(BUFFER_BYTES);
         self.spawn(shared.clone().with_teardowns(async move {
-            // An error drops both, which tells their other ends.
+            // An error drops both streams, which their peers see as a close.
             let _ = tokio::io::copy_bidirectional(&mut relay, &mut socket).await;
         }));
         stream
@@ -283,5 +284,5 @@ async fn reach(process: &Process, to: Endpoint) -> Result<(), ErrorKind> {
     if is_unreachable { Err(ErrorKind::NetworkUnreachable) } else { Ok(()) }
 }
 
-/// For each direction of a relay.
+/// The buffer size for each direction of a relay.
 const BUFFER_BYTES: usize = 64 << 10;

@@ -1,4 +1,4 @@
-//! One life of a client: tasks that pause and die together, on the client's clock.
+//! One process of a client: tasks that pause and die together, on the client's clock.
 
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -33,22 +33,22 @@ impl std::ops::Deref for Process {
 pub(super) struct ProcessState {
     pub(super) shared: Shared,
     pub(super) client: usize,
-    /// How often the client has started, with this process.
+    /// How many times the client has started, including this process.
     pub(super) number: u64,
     pub(super) options: Arc<ProcessOptions>,
-    /// Only a user's process has one.
+    /// `None` for a built-in client.
     pub(super) sandbox: Option<Arc<Sandbox>>,
-    /// Ends its watches.
+    /// Notified when the client reconnects or is disconnected, which ends its watches.
     pub(super) reconnected: Notify,
-    /// Shared with the client's earlier processes, whose calls may still be held.
+    /// Releases the client's held calls. Shared with its earlier processes, whose calls may still be held.
     pub(super) overtaken: Arc<Notify>,
-    /// The world has an operation for a built-in client.
+    /// Notified when the world has an operation for this built-in client.
     pub(super) has_work: Notify,
     /// Has no permits; closed when the process is asked to stop.
     pub(super) unstopped: Semaphore,
     /// The call whose task is being polled.
     current: Mutex<Option<Arc<CallScope>>>,
-    /// Since a task last yielded.
+    /// The number of clock reads since a task last yielded.
     clock_reads: AtomicU32,
     has_panicked: AtomicBool,
     /// Has no permits; closing it wakes all tasks.
@@ -88,7 +88,8 @@ impl Process {
             alive: Semaphore::new(0),
         }));
         if let Some(sandbox) = &process.sandbox {
-            // One of tokio's tasks at a time, so that a pause can begin between any two. Nothing pauses an operator.
+            // Poll one of tokio's tasks per turn, so that a pause can begin between any two. An operator is never
+            // paused.
             let tasks = if process.options.has_hosts { 64 } else { 1 };
             let own = process.clone();
             let driver = sandbox.driver();
@@ -104,17 +105,18 @@ impl Process {
         }
     }
 
-    /// False while a kill runs the destructors of its tasks, which must then have no effect.
+    /// Whether the process has not been killed. Already false while a kill runs its tasks' destructors, which must have
+    /// no effect.
     pub(super) fn is_alive(&self) -> bool {
         !self.alive.is_closed()
     }
 
-    /// Adds a line to its lane.
+    /// Adds a line to the client's lane in the timeline.
     pub(super) fn note(&self, what: &'static str, text: &str) {
         self.shared.world().client_note(self.client, what, text);
     }
 
-    /// `None` if the members of this run have no port for clients.
+    /// The members' port for clients; `None` if they have none in this run.
     pub(super) fn member_port(&self) -> Option<u16> {
         self.shared.world().has_streams().then(|| addresses::member_port(self.options.has_servers))
     }
@@ -129,7 +131,7 @@ impl Process {
         sandbox.node.spawn(async move { process.spawn_local(task()) });
     }
 
-    /// Call it from one of the process's tasks, whose node the new one inherits.
+    /// Spawns a task that is not `Send`. Call it from one of the process's tasks, whose node the new task inherits.
     pub(super) fn spawn_local(&self, task: impl Future<Output = ()> + 'static) {
         madsim::task::spawn_local(self.contain(Box::pin(task)));
     }
@@ -250,7 +252,7 @@ impl Process {
 
 impl ExecutorPlatform for Process {
     fn now(&self) -> Instant {
-        // Virtual time stands still during a poll, so such a loop would hang the test.
+        // Virtual time stands still during a poll, so a loop that only reads the clock would hang the test.
         assert!(
             self.clock_reads.fetch_add(1, Ordering::Relaxed) < 100_000,
             "a client checked its clock or session 100,000 times without waiting; sleep in the loop, and leave it once \

@@ -22,7 +22,7 @@ use crate::judge::ClusterEvent;
 use crate::model::text::name_of_request;
 use crate::scenario::client_fault::ClientWindow;
 
-/// A member's address is its ID.
+/// Connects a client to the members. A member's address is its ID.
 pub(super) fn connect(process: &Process, network: Arc<ClientNetwork>) -> Handle {
     let members = process.shared.world().servers();
     let config = ClientConfig::new(members.iter().map(MemberId::to_string));

@@ -101,7 +101,7 @@ impl Sandbox {
         poll()
     }
 
-    /// It reaches every process that has a handler, once this one has its turn.
+    /// Raises SIGTERM. The signal reaches every process that has a handler, once this process has its turn.
     pub(super) fn raise_sigterm(&self) {
         self.system.raise_sigterm();
         self.driver.wake_by_ref();
@@ -153,7 +153,7 @@ impl<F: ?Sized> Drop for Contained<F> {
         #[cfg(tokio_unstable)]
         let _runtime = sandbox.tokio.enter();
         sandbox.run_destructors(|| self.task = None);
-        // It may have closed a socket.
+        // The task's destructor may have closed a socket.
         sandbox.driver.wake_by_ref();
     }
 }

@@ -36,7 +36,7 @@ pub use crate::scenario::behaviour::{Behaviour, Occurrence};
 pub use crate::world::Warning;
 use crate::world::World;
 
-/// One life of a member's server. It runs on a tokio runtime that pauses and ends with the member.
+/// One run of a member's server program, on a tokio runtime that pauses and ends with the member.
 pub type Program = Box<dyn FnOnce(ServerSeat) -> BoxFuture<'static, ()> + Send>;
 
 /// A [`Program`] that also uses its machine.
@@ -47,15 +47,15 @@ pub type Connections = mpsc::UnboundedReceiver<(DuplexStream, Caller)>;
 
 /// What a server program gets.
 pub struct ServerSeat {
-    /// Its member.
+    /// The member on which the program runs.
     pub member: MemberId,
-    /// The member's engine, without watches. The program stops it when it is asked to stop.
+    /// The member's engine, without watches. The program must stop the engine when `stop` is notified.
     pub handle: Handle,
     /// The member's view of the group.
     pub group: Group,
     /// The connections of clients to etcd's port, until the program listens there itself.
     pub connections: Connections,
-    /// Notified as by SIGTERM.
+    /// Notified when the program is asked to stop, as by SIGTERM.
     pub stop: Arc<Notify>,
     /// Notified at the step `compact`.
     pub compact: Arc<Notify>,
@@ -87,7 +87,7 @@ impl Machine {
         !self.imitation_left(behaviour).is_zero()
     }
 
-    /// How much longer the scenario has this behaviour.
+    /// How much longer this behaviour stays switched on.
     #[must_use]
     pub fn imitation_left(&self, behaviour: &str) -> Duration {
         self.process.runtime.shared.world().clients.imitation_left(self.elapsed(), behaviour)
@@ -99,7 +99,7 @@ impl Machine {
         self.process.runtime.shared.now()
     }
 
-    /// That of its run, if the simulation [has one](crate::Simulation::monitor).
+    /// The run's monitor, if the simulation [has one](crate::Simulation::monitor).
     #[must_use]
     pub fn monitor(&self) -> Option<Arc<dyn Monitor>> {
         self.network.monitor()
@@ -110,13 +110,13 @@ impl Machine {
         self.process.runtime.shared.world().note_write_applied(text);
     }
 
-    /// How much longer an operation on its disk hangs.
+    /// How much longer an operation on the member's disk hangs.
     #[must_use]
     pub fn disk_hang(&self) -> Duration {
         self.process.runtime.shared.world().disk_hang(self.process.member)
     }
 
-    /// Replaces any earlier listener on this port.
+    /// Accepts connections on this port, replacing any earlier listener.
     fn accept(&self, port: u16, idle_timeout: Option<Duration>) -> Connections {
         let (backlog, connections) = mpsc::unbounded_channel();
         let shared = self.process.runtime.shared.clone();
@@ -247,7 +247,7 @@ pub(super) struct Control {
 }
 
 impl Control {
-    /// Returns false if it belongs to an earlier process.
+    /// Asks the program to stop. Returns false if the program belongs to an earlier process.
     pub(super) fn stop(&self, process: u64) -> bool {
         self.stop.notify_one();
         self.process == process
@@ -273,7 +273,7 @@ pub(super) struct MemberProcess {
 }
 
 impl MemberProcess {
-    /// `None` if it has ended.
+    /// Looks up the member's process with this number. Returns `None` if it has ended.
     pub(super) fn find(
         shared: &Shared,
         services: &Services,

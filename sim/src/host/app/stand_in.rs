@@ -14,7 +14,8 @@ use crate::host::{RETRY_DELAY, lock};
 use crate::judge::RecipeEvent;
 use crate::scenario::client_fault::ClientWindow;
 
-/// The world carries the handle's requests to one member, and moves it to another when they fail.
+/// Returns a handle whose requests the world carries to one member. When they fail, the world moves the client to
+/// another member.
 pub(super) fn connect(process: &Process, services: Services, responders: Responders) -> Handle {
     let (mut proxy, handle) = Proxy::new(Some(Arc::new(process.clone())));
     let own = process.clone();
@@ -100,7 +101,7 @@ async fn relay(process: Process, services: Services, watcher: Watcher, running: 
     }
 }
 
-/// A member has ended a watch that was not full. That is a lag, unless its engine has ended.
+/// Reports a lag for a watch that a member ended before its buffer was full, unless the member's engine has exited.
 async fn report_lag(process: Process, engine: WeakHandle, member: MemberId, since: LogIndex) {
     if let Some(handle) = engine.upgrade()
         && handle.watch(QUEUES).await.is_ok()
@@ -111,5 +112,5 @@ async fn report_lag(process: Process, engine: WeakHandle, member: MemberId, sinc
 
 /// The name of the call, for faults.
 const WATCH: &str = "watch";
-/// So small that a paused client lags.
+/// The capacity of a watch's buffer, small enough that a paused client lags.
 const CAPACITY: usize = 16;

@@ -71,7 +71,7 @@ pub(crate) struct Condition<S> {
     pub(crate) name: String,
     pub(crate) when: When,
     pub(crate) holds: Box<Predicate<S>>,
-    /// Says what is wrong. Without it a failure shows the state.
+    /// Describes a violation. Without it, a failure shows the state.
     pub(crate) explain: Option<Arc<Explain<S>>>,
 }
 
@@ -82,7 +82,7 @@ type Predicate<S> = dyn Fn(&S, &RunStatus) -> bool + Send + Sync;
 pub(crate) enum When {
     Always,
     AtTheEnd,
-    /// Once in any run. The flag is set when it has.
+    /// The condition must hold at least once in some run. The flag is set when it has.
     Sometimes(Arc<AtomicBool>),
 }
 
@@ -149,7 +149,7 @@ impl<S: Debug> RunState<S> {
                 When::Always => !holds(value, &status),
                 When::AtTheEnd => is_end && !holds(value, &status),
                 When::Sometimes(is_reached) => {
-                    // Also once it is reached, in case it has a side effect on the run.
+                    // Evaluate the condition even after it has been reached, in case it has a side effect on the run.
                     is_reached.fetch_or(holds(value, &status), Ordering::Relaxed);
                     false
                 }
@@ -184,5 +184,5 @@ fn change(old: &str, new: &str) -> String {
     format!("{}{shown}{}", ellipsis(skipped > 0), ellipsis(rest.next().is_some()))
 }
 
-/// In characters.
+/// The most characters of the state that one line shows.
 const SHOWN: usize = 100;

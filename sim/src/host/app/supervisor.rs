@@ -26,7 +26,7 @@ pub(in crate::host) struct Supervisor {
     responders: Responders,
 }
 
-/// By the number that the world has given the request.
+/// The responders of the requests in flight, by the ID that the world gave each request.
 pub(super) type Responders = Arc<Mutex<BTreeMap<u64, Responder>>>;
 
 impl Supervisor {

@@ -14,7 +14,7 @@ use crate::host::app::process::CallScope;
 use crate::model::recipe::{Call, Method, Outcome, RecipeEvent};
 use crate::scenario::recipe::Recipe;
 
-/// Dropping it ends the call.
+/// A built-in client's call in progress. Dropping it ends the call.
 pub(super) struct Activity<'a> {
     worker: &'a Worker,
     scope: Arc<CallScope>,
@@ -63,7 +63,7 @@ impl Activity<'_> {
             match recipe.cancel_at {
                 None => pending().await,
                 Some(0) => {}
-                // The poll above and the first one below are no wake-ups.
+                // The poll above and the first one below do not count as wake-ups.
                 Some(count) => drop(self.scope.polls.acquire_many(u32::from(count) + 2).await),
             }
         };

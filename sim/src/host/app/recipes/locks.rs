@@ -57,7 +57,7 @@ impl Worker {
         let leadership = call.call(recipe, election.campaign(value)).await?;
         let token = leadership.token();
         call.report(&Outcome::Acquired(token));
-        // An observation that misses this leader blocks the election, so silence is noticed too.
+        // The leader waits until it observes itself. A silent observation thus blocks the election, and is noticed.
         let confirm = async {
             let Some(observer) = &mut observer else { return };
             let _ = self.read_leader(session, &queue, &Recipe::default()).await;
@@ -109,7 +109,7 @@ impl Worker {
         Ok(())
     }
 
-    /// Ends a session's locks without their guards. It repeats, because a claim may still be in flight.
+    /// Takes a session's locks away from their guards. It repeats, because a claim may still be in flight.
     async fn take_away(
         &self,
         session: &Session,
@@ -118,7 +118,7 @@ impl Worker {
     ) -> std::convert::Infallible {
         let mut arrivals_of = None;
         loop {
-            // The guard reports what an error means for it.
+            // Errors are ignored here, because the guard reports their consequences.
             if release == Release::Close {
                 let _ = self.close(session, &Recipe::default()).await;
             } else if release == Release::Revoke {
@@ -126,7 +126,7 @@ impl Worker {
                 let _ = self.handle.revoke(session.lease()).await;
             } else {
                 self.evict(session, arrivals_of).await;
-                // A lock whose ticket was refused is held by its arrival.
+                // A lock whose ticket was refused is held by its arrival item, so later rounds evict arrivals too.
                 arrivals_of = Some(queue).filter(|queue| !queue.is_election);
             }
             self.handle.executor().sleep(RETRY_DELAY).await;
@@ -147,7 +147,7 @@ impl Worker {
             items.retain(|(item, holder)| *holder == lease && is_evicted(item));
             self.handle.detach(lease, items.into_iter().map(|(item, _)| item)).await.map(drop)
         };
-        // Whether it was applied does not matter.
+        // Whether the detach was applied does not matter.
         let _ = evict.await;
     }
 }

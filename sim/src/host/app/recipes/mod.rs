@@ -33,7 +33,7 @@ struct Worker {
     sessions: Sessions,
 }
 
-/// The last session stays open, so that an item that was left behind stays too.
+/// Runs a built-in client. Its last session stays open, so that a leaked item stays too and can be detected.
 async fn main(Client { process, handle, .. }: Client<()>) -> Result<(), ClientError> {
     let worker =
         Rc::new(Worker { process: process.clone(), handle, sessions: Sessions::default() });
@@ -48,7 +48,7 @@ async fn main(Client { process, handle, .. }: Client<()>) -> Result<(), ClientEr
                 let worker = worker.clone();
                 let running = running.clone();
                 process.spawn_local(async move {
-                    // The call that failed has reported it.
+                    // The call that failed has already reported the error.
                     let _ = worker.run(&recipe).await;
                     worker.process.shared.world().clients.built_in().finish(worker.process.client);
                     drop(running);
@@ -87,15 +87,15 @@ impl Worker {
         }
     }
 
-    /// Runs a future for as long as the operation holds.
+    /// Runs a future until the operation's hold time is up.
     async fn during_hold<T>(&self, recipe: &Recipe, work: impl Future<Output = T>) -> Option<T> {
         let hold = recipe.hold.map_or(Duration::ZERO, |hold| hold.0);
         let hold = self.process.shared.world().limit_hold(hold);
         self.handle.executor().timeout(hold, work).await
     }
 
-    /// Runs a future that waits for a watch. Only a failed request moves a client away from a member that hangs, and
-    /// a lost session sends none, so this sends some.
+    /// Runs a future that waits for a watch, and sends periodic probe requests meanwhile. Only a failed request moves a
+    /// client away from a member that hangs, and a lost session sends none.
     async fn with_probes<T>(&self, work: impl Future<Output = T>) -> T {
         let probes = async {
             loop {

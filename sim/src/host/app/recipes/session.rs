@@ -13,7 +13,7 @@ use crate::scenario::recipe::{Op, Recipe};
 
 #[derive(Default)]
 pub(super) struct Sessions {
-    /// Locked while one is opened.
+    /// Locked while a session is being opened.
     current: tokio::sync::Mutex<Option<Session>>,
     ttl: Cell<Option<Ttl>>,
     failed_opens: Cell<u64>,
@@ -33,7 +33,8 @@ impl Worker {
         if let Some(session) = current.as_ref().filter(usable) {
             return Ok(session.clone());
         }
-        // Otherwise each waiting operation would take its turn at a 30 s timeout.
+        // An open has failed while this operation waited. Fail too, or each waiting operation would sit out a 30 s
+        // timeout in turn.
         if self.sessions.failed_opens.get() != failed_opens {
             return Err(Interrupted::Failed);
         }

@@ -94,7 +94,7 @@ impl Worker {
         }
     }
 
-    /// Changes a watched item, and reads up to that change. So a watch that has gone silent is noticed.
+    /// Changes a watched item and reads up to that change, which detects a watch that has gone silent.
     async fn catch_up(
         &self,
         call: &Activity<'_>,

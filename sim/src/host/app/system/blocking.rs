@@ -18,7 +18,7 @@ thread_local! {
 pub(super) struct BlockingPool {
     process: Arc<Process>,
     driver: Arc<WakerSlot>,
-    /// The thread exists, and has not run yet.
+    /// Whether the thread exists and has not run yet.
     is_waiting: AtomicBool,
     barrier: Barrier,
 }

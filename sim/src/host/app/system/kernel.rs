@@ -12,7 +12,7 @@ use crate::host::Shared;
 use crate::host::time::WakerSlot;
 use crate::world::Endpoint;
 
-/// Above the limit of Linux, so that a signal to a simulated process reaches no real one.
+/// This exceeds Linux's highest PID, so that a signal to a simulated process reaches no real one.
 const FIRST_PROCESS_ID: i32 = 5_000_000;
 
 pub(super) struct Kernel {
@@ -21,7 +21,7 @@ pub(super) struct Kernel {
 }
 
 impl Kernel {
-    /// Only a client has options.
+    /// `options` is `None` for a member.
     pub(super) fn new(
         shared: &Shared,
         machine: Endpoint,
@@ -61,7 +61,7 @@ impl Kernel {
         work()
     }
 
-    /// Does what the process has asked for while it ran.
+    /// Runs the blocking work, and handles the libc calls, that the process queued during its turn.
     pub(super) fn finish_turn(&self, handle: impl FnMut(Call)) {
         self.pool.run();
         std::iter::from_fn(|| self.libc.poll_call()).for_each(handle);
@@ -69,7 +69,7 @@ impl Kernel {
     }
 
     pub(super) fn end(&self) {
-        // Destructors may have started the thread.
+        // Destructors may have started the blocking thread.
         self.pool.run();
         self.libc.end();
     }
@@ -87,7 +87,7 @@ fn report_exit(shared: &Shared, machine: Endpoint, code: i32, may_crash: bool) {
         )
     };
     let client = if let Endpoint::Client(client) = machine { Some(client) } else { None };
-    // libtest would drop what it has captured.
+    // Write to stderr directly, because libtest's captured output would be lost at the exit.
     let _ =
         writeln!(std::io::stderr(), "\n{}", crate::host::abort_text(&shared.world, client, &what));
 }

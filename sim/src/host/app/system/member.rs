@@ -41,7 +41,8 @@ impl MemberSystem {
         self.kernel.within(work)
     }
 
-    /// Call it from a task of the member, so that the connections pause and end with its process.
+    /// Handles the libc calls of the last turn. Call it from a task of the member, so that the connections pause and
+    /// end with its process.
     pub(in crate::host::app) fn finish_turn(&self) {
         self.kernel.finish_turn(|call| match call {
             Call::Connect(to, attempt) => {

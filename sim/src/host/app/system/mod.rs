@@ -25,7 +25,8 @@ pub(super) struct System {
     network: Arc<ClientNetwork>,
 }
 
-/// Call it on the thread of a run. madsim would refuse all threads, also that of `spawn_blocking`.
+/// Lets the simulator control threads, since madsim would refuse them all, even that of `spawn_blocking`. Call it on
+/// the thread of a run.
 pub(in crate::host) fn control_threads(runtime: &mut madsim::runtime::Runtime) {
     runtime.set_allow_system_thread(true);
     lessor_sim_libc::enter_simulation();
@@ -33,7 +34,8 @@ pub(in crate::host) fn control_threads(runtime: &mut madsim::runtime::Runtime) {
 
 /// Waits until the test program has enough descriptors for a run, and keeps them until the result is dropped.
 pub(in crate::host) fn reserve_descriptors(clients: usize, members: u8) -> impl Sized {
-    // A runtime has up to six, and each socket two. A client may connect twice to each member, and to a few clients.
+    // A runtime uses up to six descriptors, and each socket two. A client may connect twice to each member, and to a
+    // few clients.
     let sockets = 2 * (u64::from(members) + clients.min(4) as u64);
     lessor_sim_libc::reserve_descriptors(clients as u64 * (6 + 2 * sockets))
 }
@@ -52,7 +54,7 @@ impl System {
         self.kernel.within(work)
     }
 
-    /// Does what the process has asked for while it ran.
+    /// Runs the blocking work, and handles the libc calls, that the process queued during its turn.
     pub(super) fn finish_turn(&self, process: &Process) {
         self.kernel.finish_turn(|call| match call {
                 Call::Connect(to, attempt) => tcp::connect(&self.network, process, to, attempt),

@@ -15,7 +15,7 @@ use crate::host::socket::{ConnectionEnd, Link, Socket};
 use crate::host::time::WakerSlot;
 use crate::host::{Shared, lock};
 
-/// `inspect` sees the first bytes that the process sends.
+/// Copies between `wire` and `socket` until the connection ends. `inspect` sees the first bytes that the process sends.
 pub(super) async fn relay(
     shared: Shared,
     mut wire: Wire,
@@ -44,7 +44,7 @@ pub(super) async fn relay(
     wire.fail(error);
 }
 
-/// Poll it after each poll of the connection.
+/// Completes with an error when a TCP timer ends the connection. Poll it after each poll of the connection.
 fn run_timers(
     shared: &Shared,
     timers: &Mutex<Timers>,

@@ -14,9 +14,9 @@ use super::relay::relay;
 use crate::host::socket::Socket;
 use crate::world::Endpoint;
 
-/// A TLS handshake begins with these, and no protocol of a member does.
+/// A TLS handshake begins with these bytes, and no protocol of a member does.
 const TLS_HANDSHAKE: [u8; 2] = [22, 3];
-/// With the default of `tcp_syn_retries`.
+/// Linux's connect timeout, with the default `tcp_syn_retries`.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(127);
 
 pub(super) const OUT_OF_DESCRIPTORS: &str = "cannot open a socket, because the test program has too many open files. Raise \

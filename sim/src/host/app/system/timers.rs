@@ -7,20 +7,20 @@ use lessor_sim_libc::{KeepAlive, Timeouts};
 
 use crate::world::Route;
 
-/// With the default of `tcp_retries2`.
+/// How long Linux retransmits before it gives up, with the default `tcp_retries2`.
 const RETRANSMISSION_LIMIT: Duration = Duration::from_millis(924_600);
 const RETRANSMISSION_INTERVAL: Duration = Duration::from_secs(1);
-/// The longest on a healthy link.
+/// The longest round trip on a healthy link.
 const ROUND_TRIP: Duration = Duration::from_millis(20);
 
 pub(super) struct Timers {
     /// When the other machine last responded.
     last_heard: Duration,
-    /// The keep-alive probes since then.
+    /// The number of keep-alive probes sent since `last_heard`.
     probes: u32,
-    /// When the oldest bytes were sent that it has not acknowledged.
+    /// When the oldest unacknowledged bytes were sent.
     unacknowledged: Option<Duration>,
-    /// Whether its FIN has arrived.
+    /// Whether the peer's FIN has arrived.
     has_ended: bool,
 }
 
@@ -33,7 +33,7 @@ impl Timers {
         self.unacknowledged.get_or_insert(now);
     }
 
-    /// Zero bytes are the end of the stream.
+    /// Records a read. Zero bytes mean the end of the stream.
     pub(super) fn handle_received(&mut self, now: Duration, bytes: usize) {
         self.has_ended = bytes == 0;
         self.hear(now);
