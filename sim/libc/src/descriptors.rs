@@ -8,10 +8,10 @@ use crate::sys;
 static RESERVED: Mutex<u64> = Mutex::new(0);
 static RELEASED: Condvar = Condvar::new();
 
-/// Releases its descriptors when it is dropped.
+/// A run's share of the file descriptors. Dropping it releases them.
 pub struct Reservation(u64);
 
-/// Waits until this many descriptors are free, or no other run has any. It raises the soft limit if that helps.
+/// Waits until `count` descriptors are free, or no other run has reserved any. Raises the soft limit if that helps.
 #[must_use]
 pub fn reserve_descriptors(count: u64) -> Reservation {
     let must_wait = |reserved: &mut u64| {

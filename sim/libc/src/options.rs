@@ -1,4 +1,4 @@
-//! The options of a socket that end a silent connection.
+//! The socket options that time out a silent connection.
 
 use std::time::Duration;
 
@@ -7,30 +7,30 @@ use libc::{
     TCP_USER_TIMEOUT, c_int,
 };
 
-/// What a process has asked of a connection.
+/// The timeouts that a process has set on a connection.
 #[derive(Clone, Copy, Default)]
 pub struct Timeouts {
-    /// Set with `SO_KEEPALIVE`.
+    /// The keep-alive settings, if `SO_KEEPALIVE` is on.
     pub keep_alive: Option<KeepAlive>,
     /// `TCP_USER_TIMEOUT`: how long data may stay unacknowledged.
     pub user: Option<Duration>,
 }
 
-/// The probes of an idle connection.
+/// The TCP keep-alive settings of a connection.
 #[derive(Clone, Copy)]
 pub struct KeepAlive {
-    /// Before the first probe.
+    /// The idle time before the first probe.
     pub idle: Duration,
-    /// Between two probes.
+    /// The time between two probes.
     pub interval: Duration,
-    /// How many may go unanswered.
+    /// How many probes may go unanswered.
     pub count: u32,
 }
 
-/// The values, in the units of `setsockopt`.
+/// A socket's option values, in the units of `setsockopt`.
 #[derive(Clone, Copy)]
 pub(crate) struct TcpOptions {
-    /// It has no effect, since each write is a segment.
+    /// `TCP_NODELAY` has no effect, since each write is a segment.
     has_no_delay: c_int,
     is_kept_alive: c_int,
     idle_seconds: c_int,
@@ -54,7 +54,7 @@ impl Default for TcpOptions {
 }
 
 impl TcpOptions {
-    /// `None` for an option that is ignored.
+    /// Returns an option's value, or `None` if the simulator ignores that option.
     pub(crate) fn value_mut(&mut self, level: c_int, name: c_int) -> Option<&mut c_int> {
         Some(match (level, name) {
             (SOL_SOCKET, SO_KEEPALIVE) => &mut self.is_kept_alive,

@@ -1,5 +1,5 @@
-//! The functions that take the place of libc's. Their callers keep libc's contracts, and these pass the arguments on
-//! unchanged or use them as libc would.
+//! The functions that override libc's. Their callers uphold libc's contracts, and each override passes its arguments on
+//! unchanged or uses them as libc would.
 
 use std::ffi::{CStr, CString};
 use std::net::{IpAddr, SocketAddr};
@@ -164,12 +164,12 @@ overrides! {
         let Some(address) = process.resolve(&CStr::from_ptr(name).to_string_lossy()) else {
             return libc::EAI_NONAME;
         };
-        // libc allocates the result, so that it can free it. For a number it looks nothing up.
+        // libc must allocate the result, because `freeaddrinfo` frees it. A numeric host causes no lookup.
         let hints = addrinfo { ai_flags: libc::AI_NUMERICHOST, ..hints.as_ref().copied().unwrap_or(mem::zeroed()) };
         real(CString::new(address.to_string()).unwrap_or_default().as_ptr(), service, &raw const hints, found)
     }
 
-    // Linux passes variadic integers as it does fixed ones. getrandom 0.2, and so rand 0.8, come this way.
+    // Linux passes variadic integers as it does fixed ones. getrandom 0.2, and so rand 0.8, call `syscall`.
     fn syscall as real(number: c_long, a: c_long, b: c_long, c: c_long, d: c_long, e: c_long, f: c_long) -> c_long {
         if number == libc::SYS_getrandom && is_seeded() {
             return libc::getrandom(a as _, b as _, c as _) as _;
@@ -196,7 +196,7 @@ overrides! {
         if may_start_thread() { real(thread, attributes, start, argument) } else { libc::EPERM }
     }
 
-    // std has begun to shut down, and would block a second exit for ever. So the tests cannot go on.
+    // std has begun to shut down, and would block a second exit for ever, so the remaining tests cannot run.
     fn exit as real(code: c_int) -> ! {
         let Some(process) = Process::current() else { real(code) };
         (process.settings.on_exit)(code);
@@ -204,7 +204,7 @@ overrides! {
     }
 }
 
-/// The exit code of libtest.
+/// libtest's exit code for a failed test.
 const TEST_FAILED: c_int = 101;
 
 static SIGTERM_HANDLER: Mutex<Option<libc::sighandler_t>> = Mutex::new(None);
@@ -225,7 +225,8 @@ pub fn raise_sigterm() {
     }
 }
 
-/// libc's own function. A `OnceLock` could wait on a futex, and so come back to `syscall`.
+/// Returns the address of libc's own function. The cache is not a `OnceLock`, which could wait on a futex and so
+/// re-enter the `syscall` override.
 fn next(cache: &AtomicPtr<c_void>, name: &str) -> *mut c_void {
     if cache.load(Ordering::Relaxed).is_null() {
         // SAFETY: the name ends in a zero.
@@ -244,7 +245,7 @@ fn simulated(fd: c_int) -> Option<(Arc<Process>, u64)> {
     process.find(fd).map(|inode| (process, inode))
 }
 
-/// A Unix socket cannot fail as TCP does, so the end of its stream stands for the connection's error.
+/// Replaces the end of the stream with the connection's error, if any, because a Unix socket cannot fail as TCP does.
 fn after_read(fd: c_int, count: isize) -> isize {
     match (count == 0 || count < 0 && errno() == libc::ECONNRESET).then(|| take_error(fd)).flatten()
     {
@@ -273,13 +274,13 @@ fn errno() -> Errno {
 
 fn result(result: Result<c_int, Errno>) -> c_int {
     result.unwrap_or_else(|errno| {
-        // SAFETY: it points to this thread's `errno`.
+        // SAFETY: the pointer is to this thread's `errno`.
         unsafe { *libc::__errno_location() = errno };
         -1
     })
 }
 
-/// `address` must point to `length` bytes.
+/// Reads a socket address. `address` must point to `length` bytes.
 unsafe fn read_address(address: *const sockaddr, length: socklen_t) -> Result<SocketAddr, Errno> {
     let has = |size| !address.is_null() && length as usize >= size;
     // SAFETY: each read is within the length.
@@ -300,7 +301,7 @@ unsafe fn read_address(address: *const sockaddr, length: socklen_t) -> Result<So
     }
 }
 
-/// As [`write_value`].
+/// Writes a socket address, with the same contract as [`write_value`].
 unsafe fn write_address(
     address: Option<SocketAddr>,
     to: *mut sockaddr,
@@ -328,7 +329,8 @@ unsafe fn write_address(
     })
 }
 
-/// Writes as much as fits, and the full length. Returns 0. Unless it is null, `to` must point to `*length` bytes.
+/// Copies as much of `value` as fits, stores its full size in `length`, and returns 0. Unless `to` is null, it must
+/// point to `*length` bytes.
 unsafe fn write_value<T>(value: T, to: *mut u8, length: *mut socklen_t) -> c_int {
     if !to.is_null() && !length.is_null() {
         // SAFETY: the copy is within both sizes.

@@ -13,34 +13,34 @@ use crate::wire::Wires;
 
 thread_local! {
     static CURRENT: RefCell<Option<Arc<Process>>> = const { RefCell::new(None) };
-    /// The first use of `CURRENT` on a thread allocates, to register its destructor. This has none.
+    /// Guards `CURRENT`, whose first use on a thread allocates to register a destructor. This flag has no destructor.
     static HAS_ENTERED: Cell<bool> = const { Cell::new(false) };
     static IS_SIMULATION: Cell<bool> = const { Cell::new(false) };
 }
 
 /// What a process knows of its surroundings.
 pub struct Settings {
-    /// The name of its machine.
+    /// The name of the process's machine.
     pub host_name: String,
-    /// Without one, it sees that of the test program.
+    /// The process ID. With `None`, the process sees the test program's ID.
     pub process_id: Option<i32>,
-    /// Its own address.
+    /// The process's own IP address.
     pub address: Ipv4Addr,
-    /// The hosts that it can look up, by their names in lower case.
+    /// The hosts that the process can resolve, keyed by lower-case name.
     pub hosts: BTreeMap<String, Ipv4Addr>,
-    /// Woken when one of its sockets may have become ready.
+    /// Woken when one of the process's sockets may have become ready.
     pub waker: Waker,
-    /// Called with the code, before the test program exits.
+    /// Called with the exit code when the process calls `exit`, before the test program exits.
     pub on_exit: Box<dyn Fn(i32) + Send + Sync>,
 }
 
 /// What a process needs from the simulator.
 pub enum Call {
-    /// It connects to this address.
+    /// The process connects to this address.
     Connect(SocketAddr, Attempt),
-    /// It listens at this address.
+    /// The process listens at this address.
     Listen(SocketAddr, Backlog),
-    /// It has installed a handler for SIGTERM.
+    /// The process has installed a handler for SIGTERM.
     CatchSigterm,
     /// A call has failed, for this reason.
     Refused(String),
@@ -57,7 +57,7 @@ pub struct Process {
     admits_thread: AtomicBool,
 }
 
-/// Leaves the process when it is dropped.
+/// A guard that makes the thread leave the process when it is dropped.
 pub struct Entered(Option<Arc<Process>>, PhantomData<*const ()>);
 
 impl Process {
@@ -74,7 +74,7 @@ impl Process {
         })
     }
 
-    /// Makes this thread's calls those of the process.
+    /// Attributes this thread's libc calls to the process, until the guard is dropped.
     #[must_use]
     pub fn enter(self: &Arc<Self>) -> Entered {
         let outer = CURRENT.replace(Some(self.clone()));
@@ -82,12 +82,13 @@ impl Process {
         Entered(outer, PhantomData)
     }
 
-    /// Lets its next `pthread_create` succeed. The caller must keep that thread from running beside the simulation.
+    /// Lets the process's next `pthread_create` succeed. The caller must keep the new thread from running concurrently
+    /// with the simulation.
     pub fn admit_thread(&self) {
         self.admits_thread.store(true, Ordering::Relaxed);
     }
 
-    /// Its oldest call that the simulator has not seen.
+    /// Returns the process's oldest call that the simulator has not seen.
     pub fn poll_call(&self) -> Option<Call> {
         lock(&self.calls).pop_front()
     }
@@ -97,7 +98,7 @@ impl Process {
         self.wires.wake_ready();
     }
 
-    /// Closes its sockets, whether it has dropped them or not. What it has written can still be read.
+    /// Closes the process's sockets, even those that it has not dropped. Data already written can still be read.
     pub fn end(&self) {
         self.wires.end();
     }
@@ -131,13 +132,14 @@ impl Drop for Entered {
     }
 }
 
-/// Marks this thread as that of a simulation. From now on it starts only those threads that a process
-/// [admits](Process::admit_thread), and its random numbers are seeded between the processes' turns too.
+/// Marks this thread as a simulation's thread. From now on it starts only those threads that a process
+/// [admits](Process::admit_thread), and its random numbers are seeded even while no process is running.
 pub fn enter_simulation() {
     IS_SIMULATION.set(true);
 }
 
-/// Members and clients share the thread, and with it rand's `thread_rng`, which its first caller initialises.
+/// Whether this thread's random numbers are seeded. That holds outside a process too, because members and clients share
+/// the thread's `thread_rng`, which its first caller initialises.
 pub(crate) fn is_seeded() -> bool {
     IS_SIMULATION.get() || Process::current().is_some()
 }

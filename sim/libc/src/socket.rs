@@ -13,15 +13,16 @@ use crate::sys::{self, BUFFER_BYTES, Errno};
 use crate::wire::{Options, Status, Wire, Wires};
 
 const EPHEMERAL_PORTS: std::ops::Range<u16> = 49_152..u16::MAX;
-/// A Unix socket is not writable while a quarter of its buffer is in use. So these bytes make it look like one that waits
-/// for its handshake.
+/// Bytes that make a Unix socket look like a TCP socket that waits for its handshake. A Unix socket is not writable
+/// while a quarter of its buffer is in use.
 static FILLER: [u8; BUFFER_BYTES / 4 + 1] = [0; _];
 
 #[derive(Default)]
 pub(crate) struct Sockets {
-    /// By inode, which stays the same if the process duplicates a descriptor, and differs if it reuses the number.
+    /// The open sockets, keyed by inode. Unlike a descriptor's number, the inode is shared by duplicates, and differs
+    /// when the process reuses the number.
     open: BTreeMap<u64, Socket>,
-    /// By inode, how many further descriptors a socket has.
+    /// The number of duplicate descriptors of each socket, keyed by inode.
     duplicates: BTreeMap<u64, usize>,
     listeners: BTreeMap<u16, Weak<Queue>>,
     ports_used: usize,
@@ -36,7 +37,7 @@ struct Socket {
 enum State {
     New(Wire),
     Listening(Arc<Queue>),
-    /// Or connecting, to this peer.
+    /// The socket is connected or connecting to this peer.
     Connected(SocketAddr),
 }
 
@@ -77,7 +78,7 @@ impl Attempt {
         self.wire.fail(kind);
     }
 
-    /// The options of its socket.
+    /// Returns the options of the connecting socket.
     #[must_use]
     pub fn options(&self) -> Options {
         self.wire.options()
@@ -124,7 +125,7 @@ impl Sockets {
     }
 }
 
-/// The calls take a descriptor's inode, if the process [has](Self::find) it.
+/// The socket calls. Most take the inode that [`find`](Self::find) returns for a descriptor of this process.
 impl Process {
     pub(crate) fn find(&self, fd: RawFd) -> Option<u64> {
         sys::inode(fd).filter(|inode| lock(&self.sockets).open.contains_key(inode))
@@ -188,7 +189,7 @@ impl Process {
         Ok((self.add(near, is_nonblocking, socket)?, peer))
     }
 
-    /// Success means that the attempt is in progress.
+    /// Starts to connect. `Ok` means that the attempt is in progress.
     pub(crate) fn connect(&self, (fd, inode): (RawFd, u64), peer: SocketAddr) -> Result<(), Errno> {
         self.require_nonblocking(fd, &format!("connect to {peer}"))?;
         let sockets = &mut *lock(&self.sockets);
@@ -206,9 +207,9 @@ impl Process {
         *lock(&self.sockets).duplicates.entry(inode).or_default() += 1;
     }
 
-    /// Returns whether this is the last descriptor of one of its sockets.
+    /// Records the close of a descriptor. Returns whether it was the last descriptor of one of the process's sockets.
     pub(crate) fn close(&self, fd: RawFd) -> bool {
-        // If it is locked, this module closes a descriptor of its own.
+        // If `sockets` is locked, this module is closing a descriptor of its own.
         let (Some(inode), Ok(mut sockets)) = (sys::inode(fd), self.sockets.try_lock()) else {
             return false;
         };
@@ -230,7 +231,7 @@ impl Process {
         socket.is_some()
     }
 
-    /// Its own, and that of its peer.
+    /// Returns a socket's local address and its peer's address.
     pub(crate) fn addresses(&self, inode: u64) -> (Option<SocketAddr>, Option<SocketAddr>) {
         match lock(&self.sockets).open.get(&inode) {
             Some(Socket { local, state: State::Connected(peer), .. }) => {
@@ -240,14 +241,15 @@ impl Process {
         }
     }
 
-    /// The error that has ended a connection, or else zero. `None` if the descriptor is none of its sockets.
+    /// Takes the error that has ended a connection, or zero if there is none. Returns `None` if the descriptor is not
+    /// one of the process's sockets.
     pub(crate) fn take_error(&self, fd: RawFd) -> Option<Errno> {
-        // If it is locked, this module uses a descriptor of its own.
+        // If `sockets` is locked, this module is using a descriptor of its own.
         let sockets = self.sockets.try_lock().ok()?;
         Some(std::mem::take(&mut lock(&sockets.open.get(&sys::inode(fd)?)?.status).error))
     }
 
-    /// `None` for an option without effect.
+    /// Returns an option's value, or `None` if the simulator ignores that option.
     pub(crate) fn option(&self, inode: u64, level: i32, name: i32) -> Option<i32> {
         lock(&lock(&self.sockets).open.get(&inode)?.status).options.value_mut(level, name).copied()
     }
@@ -303,7 +305,7 @@ impl Process {
         SocketAddr::new(if is_local { peer.ip() } else { self.settings.address.into() }, port)
     }
 
-    /// Nothing else runs while a process waits in a call.
+    /// Rejects a blocking socket, because nothing else runs while a process blocks in a call.
     fn require_nonblocking(&self, fd: RawFd, what: &str) -> Result<(), Errno> {
         if sys::is_nonblocking(fd) { Ok(()) } else { Err(self.refuse_to_block(what)) }
     }

@@ -11,12 +11,12 @@ use libc::c_int;
 
 pub(crate) type Errno = c_int;
 
-/// For each direction of a socket. It is below the default limit of Linux, so that all machines grant it.
+/// The buffer size for each direction of a socket. It is below Linux's default limit, so that all machines grant it.
 pub(crate) const BUFFER_BYTES: usize = 128 << 10;
 
 pub(crate) fn socket_pair() -> io::Result<(UnixStream, UnixStream)> {
     let (one, other) = UnixStream::pair()?;
-    // Linux doubles it.
+    // Linux doubles the requested size.
     let size = (BUFFER_BYTES / 2) as c_int;
     for end in [&one, &other] {
         let fd = end.as_raw_fd();
@@ -60,7 +60,7 @@ pub(crate) fn has_unread_bytes(fd: RawFd) -> bool {
     unsafe { libc::ioctl(fd, libc::FIONREAD, &raw mut count) == 0 && count > 0 }
 }
 
-/// `None` unless it is a socket.
+/// Returns the descriptor's inode, or `None` if it is not a socket.
 pub(crate) fn inode(fd: RawFd) -> Option<u64> {
     let mut status = MaybeUninit::<libc::stat64>::uninit();
     // SAFETY: `fstat64` fills the buffer if it returns 0.
@@ -85,7 +85,7 @@ pub(crate) fn discard_byte(fd: RawFd) {
     unsafe { libc::read(fd, [0_u8].as_mut_ptr().cast(), 1) };
 }
 
-/// Whether each descriptor is ready for its event, or closed. It does not wait.
+/// Returns whether each descriptor is ready for its event, or closed. Does not block.
 pub(crate) fn poll(events: impl Iterator<Item = (RawFd, i16)>) -> std::vec::IntoIter<bool> {
     let mut fds =
         Vec::from_iter(events.map(|(fd, events)| libc::pollfd { fd, events, revents: 0 }));

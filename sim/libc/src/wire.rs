@@ -22,14 +22,14 @@ pub struct Wire {
     pub(crate) stream: UnixStream,
     pub(crate) status: Arc<Mutex<Status>>,
     wires: Arc<Wires>,
-    /// Whether the process has got the end of the stream.
+    /// Whether the process has been sent the end of the stream.
     is_shut_down: bool,
 }
 
-/// What both ends of a socket know.
+/// The state that both ends of a socket share.
 #[derive(Default)]
 pub(crate) struct Status {
-    /// What has ended the connection or the attempt, until the process has seen it.
+    /// The error that has ended the connection or the attempt. It is cleared once the process has seen it.
     pub(crate) error: Errno,
     /// The process has closed the socket with unread bytes, which resets a connection.
     pub(crate) is_aborted: bool,
@@ -48,7 +48,7 @@ impl Options {
         lock(&self.0).options.timeouts().user
     }
 
-    /// The present values. The task is woken when they change.
+    /// Returns the current timeouts. The task is woken when they change.
     #[must_use]
     pub fn timeouts(&self, cx: &Context<'_>) -> Timeouts {
         let mut status = lock(&self.0);
@@ -66,7 +66,8 @@ pub(crate) struct Wires {
 #[derive(Default)]
 struct State {
     count: u64,
-    /// By wire and event. The numbers of descriptors depend on other threads, so they must not decide the order.
+    /// The waiting tasks, keyed by wire and event. Descriptor numbers depend on other threads, so they must not decide
+    /// the order.
     waiting: BTreeMap<(u64, i16), (RawFd, Waker)>,
     has_ended: bool,
 }
@@ -76,7 +77,7 @@ impl Wires {
         Self { process, state: Mutex::default() }
     }
 
-    /// Also returns the process's end, which blocks.
+    /// Opens a socket pair. Returns the simulator's end, and the process's end, which is in blocking mode.
     pub(crate) fn open(self: &Arc<Self>) -> io::Result<(Wire, UnixStream)> {
         let (stream, near) = sys::socket_pair()?;
         stream.set_nonblocking(true)?;
@@ -111,7 +112,7 @@ impl Wires {
 }
 
 impl Wire {
-    /// The options of its socket.
+    /// Returns the options of the process's socket.
     #[must_use]
     pub fn options(&self) -> Options {
         Options(self.status.clone())
@@ -166,9 +167,9 @@ impl AsyncRead for Wire {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let result = match (&self.stream).read(buffer.initialize_unfilled()) {
-            // Whether its tasks have been dropped yet makes no difference.
+            // An ended process's sockets are closed, whether or not its tasks have been dropped yet.
             Err(_) if self.has_ended() => Ok(0),
-            // The kernel's own reset waits for the copies of the descriptor that a new child process may hold.
+            // Ignore the kernel's own reset: a new child process may hold a copy of the descriptor, and so delay it.
             Err(error) if error.kind() == ErrorKind::ConnectionReset => Ok(0),
             result => result,
         };
@@ -202,7 +203,7 @@ impl AsyncWrite for Wire {
 
 impl Drop for Wire {
     fn drop(&mut self) {
-        // As the override of `close` does.
+        // Shut down explicitly, like the `close` override: a child process may hold a copy of the descriptor.
         let _ = self.stream.shutdown(Shutdown::Both);
         lock(&self.wires.state).waiting.retain(|(number, _), _| *number != self.number);
         self.wake_process();
