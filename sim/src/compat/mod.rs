@@ -1,4 +1,4 @@
-//! Conversions between open types and released types that cannot grow.
+//! Conversions between extensible types and released types that cannot gain variants or fields.
 
 pub(crate) mod scenario;
 
@@ -101,7 +101,7 @@ impl Violation {
         self.open_parts().map_or(&self.what, |(.., message)| message)
     }
 
-    /// For a deviation from the specification: the message without its rule, and the clause.
+    /// Splits a deviation from the specification into its message, without the rule, and the violated clause.
     pub(crate) fn deviation_parts(&self) -> Option<(&str, Clause)> {
         let (message, rule) = self.what.rsplit_once("; rule: ").filter(|_| self.id() == "SPEC")?;
         Some((message, Clause::ALL.into_iter().find(|clause| clause.says() == rule)?))

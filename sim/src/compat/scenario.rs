@@ -74,8 +74,8 @@ pub struct Step {
     pub action: Action,
 }
 
-/// What a step does. Any other step appears as an [`Ask`](Self::Ask) whose fields are opaque, except for `member`. So does
-/// a `[deployment]` that the seed does not imply, after the last step.
+/// What a step does. Any other step appears as an [`Ask`](Self::Ask) whose fields are opaque, except for `member`. A
+/// `[deployment]` that the seed does not imply also appears as such a step, after the last one.
 #[expect(missing_docs, reason = "some fields are self-explanatory")]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Action {
@@ -125,7 +125,7 @@ impl Scenario {
         Self::from(&Script::from(&self).on_log(name))
     }
 
-    /// With another seed, but the same `[deployment]`.
+    /// Returns the scenario with another seed, but the same `[deployment]`.
     #[cfg(not(lessor_sim_no_cli))]
     pub(crate) fn with_seed(&self, seed: u64) -> Self {
         Self::from(&Script { seed, ..self.into() })
@@ -234,7 +234,8 @@ impl Script {
         self.deployment.keys(self) == Settings::of_seed(self.seed).keys(self)
     }
 
-    /// An invalid step stays, for a testbed to reject. In a file, one after the start has no effect.
+    /// Moves the settings of `tune` steps into `deployment`. An invalid step stays, so that a testbed rejects it. In a
+    /// file, a `tune` step after time zero has no effect.
     pub(crate) fn take_settings_from_steps(&mut self) {
         self.steps.retain(|step| {
             let tune = step.action.injection().filter(|it| it.fault.as_str() == TUNE);
@@ -260,7 +261,7 @@ impl From<Injection> for Instruction {
 }
 
 impl Injection {
-    /// Why a step with a built-in name has stayed an injection.
+    /// Returns the parse error that kept a step with a built-in name from being converted, if any.
     pub(crate) fn built_in_error(&self) -> Option<toml::de::Error> {
         if self.fault.as_str() == TUNE {
             self.parameters.clone().try_into::<Keys>().err()
@@ -285,8 +286,8 @@ fn inject(
     Instruction::Inject(Injection { fault, member, span, parameters })
 }
 
-/// An `inject` step is encoded as a read by a client with this reserved prefix. A caller's code that moves, drops or
-/// copies steps, or renumbers their members, works on it unchanged.
+/// An `inject` step is encoded as a `LeaseOf` request from a client whose name has this reserved prefix. A caller's
+/// code that moves, drops or copies steps, or renumbers their members, works on such a step unchanged.
 const INJECTION: &str = "\0inject ";
 
 impl From<&Instruction> for Action {
