@@ -66,7 +66,7 @@ impl Creation {
 pub fn create_at_once(engines: u8, power_fails: bool, seed: u64) -> Creation {
     let mut random = ChaCha8Rng::seed_from_u64(seed);
     let directory = Directory::default();
-    // The errors of file systems without hard links.
+    // Some seeds get the errors of a file system without hard links.
     directory.faults().link_error = match random.next_u64() % 8 {
         0 => Some(io::ErrorKind::Unsupported),
         1 => Some(io::ErrorKind::PermissionDenied),
@@ -126,8 +126,8 @@ pub fn create_at_once(engines: u8, power_fails: bool, seed: u64) -> Creation {
     creation
 }
 
-/// Kills an engine at each step of a creation in turn. Returns the violation, if any: the next engine's lease must
-/// survive a power loss.
+/// Kills an engine at each of the middle steps of a creation in turn. Returns the violation, if any: the next engine's
+/// lease must survive a power loss.
 fn kill_creator(random: &mut ChaCha8Rng) -> Option<String> {
     let lease = LeaseId::new(1).expect("it is not 0");
     (YIELD_POINTS / 4..YIELD_POINTS * 3 / 4).find_map(|steps| {
@@ -198,7 +198,7 @@ fn race_with_rival(
 enum Replacement {
     RenameCopy,
     Remove,
-    /// With old state.
+    /// Overwrites the file in place with an older state of the store.
     Overwrite,
     DenyAccess,
 }
@@ -206,7 +206,8 @@ enum Replacement {
 const REPLACEMENTS: [Replacement; 4] =
     [Replacement::RenameCopy, Replacement::Remove, Replacement::Overwrite, Replacement::DenyAccess];
 
-/// Returns the violation, if any: the engine may commit only to its own file, and must not modify a replacement.
+/// Replaces the file of an open store, and then commits. Returns the violation, if any: the engine may commit only to
+/// its own file, and must not modify a replacement.
 fn replace_open_file(
     directory: &Directory,
     leases: &mut impl Iterator<Item = LeaseId>,

@@ -19,7 +19,7 @@ use crate::model::HostData;
 /// A lease store backed by an append-only journal.
 pub struct JournalBackend {
     mount: Mount,
-    /// The offset of the next record, and the file's length.
+    /// `end` is the offset of the next record, and `capacity` is the file's length.
     end: u64,
     capacity: u64,
     /// The length of the torn write after `end`, until it is erased.
@@ -125,7 +125,7 @@ impl Backend for JournalBackend {
         let record = encode_record(&transaction);
         let end = self.end + record.len() as u64;
         let write = || {
-            // Otherwise a second torn write could complete the first, which recovery has discarded.
+            // Erase the torn write that recovery has discarded. Otherwise a second torn write could complete it.
             if self.torn > 0 {
                 self.mount.write(self.end, &vec![0; self.torn])?;
                 self.mount.sync_data()?;

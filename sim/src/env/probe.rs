@@ -1,4 +1,4 @@
-//! The audit's client of one member, without I/O: it writes, locks, renews, reads and watches.
+//! The sans-IO client with which the audit probes one member: it writes, locks, renews, reads and watches.
 
 use lessor::{Error, Item, LeaseId, MemberId, Request, RequestError, Response, Ttl};
 
@@ -6,7 +6,7 @@ use lessor::{Error, Item, LeaseId, MemberId, Request, RequestError, Response, Tt
 pub(crate) struct Probe {
     pub(crate) member: MemberId,
     stage: Stage,
-    /// The holder of its item, as the member's watch last reported it.
+    /// The holder of the probe's item, as the member's watch last reported it.
     watched: Option<LeaseId>,
     has_watch: bool,
     /// The leader named in the member's last redirect.
@@ -39,7 +39,7 @@ impl Probe {
         format!("lessor.audit/{}", self.member).into()
     }
 
-    /// The next request and its recipient; `None` while it waits for its watch, and once it is done.
+    /// Returns the next request and its recipient, or `None` if the probe waits for its watch or is done.
     pub(crate) fn request(&self) -> Option<(MemberId, Request)> {
         let request = match self.stage {
             Stage::Abandon => Request::Grant { id: None, ttl: Ttl::from_millis(1) },

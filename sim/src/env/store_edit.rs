@@ -18,7 +18,7 @@ const NO_CHECKPOINT: u64 = u64::MAX;
 const LEASE: i64 = i64::MAX - 1;
 
 impl Edit {
-    /// Edits the store on a disk that is not mounted. Returns false if it has no complete store.
+    /// Edits the store on a disk that is not mounted. Returns false if the disk has no complete store.
     pub(crate) fn apply(self, disk: &FaultyDisk) -> bool {
         edit(disk, |write| self.write(write))
     }
@@ -45,7 +45,7 @@ impl Edit {
 }
 
 impl LogEdit {
-    /// As [`Edit::apply`].
+    /// Edits the Raft log in the store, like [`Edit::apply`].
     pub(crate) fn apply(self, disk: &FaultyDisk) -> bool {
         edit(disk, |write| {
             let mut meta = write.open_table(RedbBackend::LOG)?;

@@ -1,4 +1,4 @@
-//! A volume on which several engines interleave their steps, and whose directory can refuse them.
+//! A volume on which several engines interleave their steps, and whose directory operations can fail.
 
 use std::ffi::OsString;
 use std::future::poll_fn;
@@ -13,7 +13,7 @@ use super::STORE;
 use crate::env::disk::{FaultyDisk, Mount, Volume, finish};
 use crate::scenario::Unsynced;
 
-/// Clones share the volume and the faults.
+/// The directory in which the engines create the store. Clones share the volume and the faults.
 #[derive(Clone, Default)]
 pub(super) struct Directory {
     volume: Arc<Volume>,
@@ -41,7 +41,7 @@ impl Directory {
         self.faults.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The number of names.
+    /// Returns the number of directory entries.
     pub(super) fn count(&self) -> usize {
         finish(self.names(Path::new("/"))).expect("the power is on").len()
     }
@@ -50,7 +50,7 @@ impl Directory {
         self.volume.get(STORE)
     }
 
-    /// Puts a new file in the store's place, or none.
+    /// Replaces the store with a new file, or removes it if `content` is `None`.
     pub(super) fn put_store(&self, content: Option<&[u8]>) {
         self.volume.put(STORE, None);
         self.volume.put(STORE, content);

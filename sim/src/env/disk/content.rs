@@ -7,13 +7,13 @@ use std::ops::Range;
 use super::media::{PAGE, Pages};
 use super::operation::{Fate, Operation};
 
-/// A file of a disk. An fsync covers one file, and faults cover all.
+/// The ID of a file on a disk. An fsync covers one file, whereas faults affect all files.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct FileId(pub(super) usize);
 
 impl FileId {
     pub(super) const STORE: Self = Self(0);
-    /// Has no content. Its fsync is that of the directory.
+    /// A pseudo-file without content, whose fsync stands for the directory's.
     pub(super) const DIRECTORY: Self = Self(1);
     /// The first of the other files, such as the Raft log's journal.
     pub(super) const FIRST_OTHER: Self = Self(2);
@@ -73,7 +73,8 @@ impl Content {
             })
     }
 
-    /// Call it after a failed fsync. As on ext4, the new length is durable, and the lost pages can still be read.
+    /// Keeps the pages that a failed fsync has lost in the cache, where they can still be read, and makes the new
+    /// length durable. ext4 does the same.
     pub(super) fn keep_lost_pages(&mut self) {
         self.durable.resize(self.cache.len(), 0);
         let pages = self.cache.chunks(PAGE).zip(self.durable.chunks(PAGE)).enumerate();
@@ -83,7 +84,7 @@ impl Content {
             .collect();
     }
 
-    /// After a failed fsync, the next open sees only durable data.
+    /// Discards the cache if an fsync has failed, so that the next open sees only durable data.
     pub(super) fn drop_stale_cache(&mut self) {
         if std::mem::take(&mut self.stale_cache) {
             self.cache.clone_from(&self.durable);

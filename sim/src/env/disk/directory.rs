@@ -10,18 +10,18 @@ use crate::scenario::Unsynced;
 pub(super) const STORE: &str = "/leases.redb";
 pub(super) const JOURNAL: &str = "/leases.redb.journal";
 
-/// A store without a name is raw storage.
+/// The directory entries of a disk. A store without a name is raw storage.
 #[derive(Clone, Default)]
 pub(super) struct Directory {
     cached: BTreeMap<PathBuf, FileId>,
-    /// Each change since the last fsync, as the name and the file that it had before.
+    /// The changes since the last fsync: each is a name, and the file to which it referred before.
     unsynced: Vec<(PathBuf, Option<FileId>)>,
     /// Distinguishes an unlinked store from raw storage.
     was_store_named: bool,
 }
 
 impl Directory {
-    /// Makes this the only name of the store, durably. Without one, the store becomes raw storage.
+    /// Makes `path` the only name of the store, durably. With `None`, the store becomes raw storage.
     pub(super) fn name_store(&mut self, path: Option<&str>) {
         self.cached.retain(|_, file| *file != FileId::STORE);
         self.cached.extend(path.map(|path| (path.into(), FileId::STORE)));
@@ -29,7 +29,7 @@ impl Directory {
         self.fsync();
     }
 
-    /// Whether the store has only a temporary name, or had one.
+    /// Whether the store is still being created: it has or had a name, but does not have its final one.
     pub(super) fn is_creating(&self) -> bool {
         self.was_store_named && self.find(STORE.as_ref()).is_err()
     }
@@ -46,7 +46,8 @@ impl Directory {
         self.find(path).map_or(Ok(()), |_| Err(io::ErrorKind::AlreadyExists.into()))
     }
 
-    /// In the order of the files' creation, because temporary names contain the ID of the real process.
+    /// Returns the paths in the order of the files' creation. The order of names would vary, because temporary names
+    /// contain the ID of the real process.
     pub(super) fn paths(&self) -> Vec<&Path> {
         let mut paths = Vec::from_iter(self.cached.keys().map(PathBuf::as_path));
         paths.sort_by_key(|path| self.cached[*path]);
@@ -76,7 +77,8 @@ impl Directory {
         self.unsynced.clear();
     }
 
-    /// A tear leaves each name in any of its states since the last fsync, whatever happens to the others.
+    /// Keeps or undoes the unsynced changes. A tear leaves each name in any of its states since the last fsync,
+    /// independently of the other names.
     pub(super) fn cut_power(&mut self, unsynced: Unsynced, seed: u64) {
         for (bit, (path, before)) in (0..).zip(self.unsynced.drain(..).rev()) {
             let is_lost = match unsynced {

@@ -13,9 +13,8 @@ use crate::scenario::Unsynced;
 
 /// A disk whose power can be cut; a clone is another handle to the same disk.
 ///
-/// It starts empty and powered on. A process accesses it through a [`Mount`](super::Mount),
-/// which a power cut or
-/// a kill invalidates permanently, so that late destructors write nothing.
+/// It starts empty and powered on. A process accesses it through a [`Mount`](super::Mount), which a power cut or a kill
+/// invalidates permanently, so that late destructors write nothing.
 ///
 /// The bytes, [`Counters::reads`] and [`PowerCut::lossy`] depend on whether redb has debug
 /// assertions: with them it fills fresh pages with 0xFF and reads more.
@@ -158,22 +157,23 @@ impl FaultyDisk {
         self.state().media.failing = Some((count, unsynced, seed));
     }
 
-    /// Lets so many reads, writes and other operations succeed, and fails the next.
+    /// Lets the next `operations` reads, writes and other operations succeed, and fails the one after them.
     pub(crate) fn arm_io_error(&self, operations: usize) {
         self.state().media.io_error = IoError::After(operations);
     }
 
-    /// Returns whether it has happened.
+    /// Disarms the I/O error, and returns whether it has occurred.
     pub(crate) fn disarm_io_error(&self) -> bool {
         std::mem::take(&mut self.state().media.io_error) == IoError::Happened
     }
 
-    /// From now on, later processes too see the writes that a failed fsync has lost, until the power is cut.
+    /// From now on, writes that a failed fsync has lost stay visible to later processes too, until the power is cut.
     pub(crate) fn keep_failed_writes_cached(&self) {
         self.state().caches_failed_writes = true;
     }
 
-    /// Runs `callback` after so many fsyncs and changes of a length or a name, just before the next one.
+    /// Runs `callback` just before a future step, once `steps` others have passed. A step is an fsync, or a change of a
+    /// length or a name.
     pub(crate) fn set_trap(&self, steps: usize, callback: impl FnOnce() + Send + 'static) {
         self.state().trap = Some((steps, Box::new(callback)));
     }
@@ -225,7 +225,7 @@ impl FaultyDisk {
         state.invalidate_mounts();
     }
 
-    /// Like [`copy`](Self::copy), of the Raft log's journal. Empty if there is none.
+    /// Like [`copy`](Self::copy), but copies the Raft log's journal. The result is empty if there is no journal.
     pub(crate) fn copy_journal(&self) -> Vec<u8> {
         self.state().get(JOURNAL.as_ref()).unwrap_or_default()
     }
@@ -264,7 +264,7 @@ impl FaultyDisk {
         self.state().ignores_fsync = true;
     }
 
-    /// A panic elsewhere may unwind through a database that still writes, so poison is ignored.
+    /// Locks the state. Poison is ignored, because a panic elsewhere may unwind through a database that still writes.
     pub(super) fn state(&self) -> MutexGuard<'_, DiskState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

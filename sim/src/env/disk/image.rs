@@ -13,7 +13,7 @@ pub(super) struct Images {
 }
 
 impl FaultyDisk {
-    /// Another disk, with what a power cut could leave of this one. `None` if that is no store.
+    /// Returns a new disk with what a power cut could leave of this one, or `None` if the cut leaves no store.
     pub(crate) fn crash_image(&self, seed: u64) -> Option<Self> {
         self.state().crash_image(seed)
     }
@@ -42,7 +42,7 @@ impl DiskState {
         self.images.taken.extend(image);
     }
 
-    /// Its content is replaced, so earlier images are of another history.
+    /// Drops the images taken so far. They belong to another history once the disk's content is replaced.
     pub(super) fn drop_images(&mut self) {
         self.images.taken.clear();
     }

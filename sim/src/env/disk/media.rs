@@ -27,12 +27,12 @@ pub(super) struct Media {
     pub(super) io_error: IoError,
 }
 
-/// A single operation of any kind that fails without an effect.
+/// The state of an injected I/O error, which makes one operation of any kind fail without an effect.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum IoError {
     #[default]
     None,
-    /// So many operations succeed first.
+    /// This many operations succeed before the error.
     After(usize),
     Happened,
 }
@@ -62,7 +62,7 @@ impl Media {
         true
     }
 
-    /// Counts an operation, and fails if its error is due.
+    /// Counts an operation, and fails it if the injected error is due.
     pub(super) fn poll_io_error(&mut self) -> std::io::Result<()> {
         match &mut self.io_error {
             IoError::None | IoError::Happened => {}
@@ -87,7 +87,7 @@ impl Media {
 }
 
 impl Pages {
-    /// Exactly the first `len` bytes are allocated.
+    /// Returns the pages of a file of which exactly the first `len` bytes are allocated.
     pub(super) fn allocated(len: usize) -> Self {
         Self { allocated: vec![true; len.div_ceil(PAGE)], recent: BTreeSet::new() }
     }

@@ -76,7 +76,7 @@ impl Mount {
         self.io()
     }
 
-    /// Like [`state`](Self::state), for an operation that can meet an I/O error.
+    /// Like [`state`](Self::state), for an operation that an injected I/O error can fail.
     pub(super) fn io(&self) -> io::Result<MutexGuard<'_, DiskState>> {
         let mut state = self.state()?;
         state.media.poll_io_error().map(|()| state)
@@ -168,7 +168,7 @@ impl Files for Mount {
         Ok(self.open_file(state, file))
     }
 
-    /// A disk that holds one store discards an unfinished one.
+    /// Creates a file. A disk that is not a volume holds only one store, so it first discards any unfinished one.
     async fn create(&self, path: &Path) -> io::Result<OpenFile> {
         let mut state = self.step()?;
         if !state.is_volume {

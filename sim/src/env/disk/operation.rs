@@ -30,7 +30,7 @@ impl Operation {
         }
     }
 
-    /// The byte range that it may have changed, on a disk of length `len`.
+    /// Returns the byte range that the operation may have changed, in a file of length `len`.
     pub(super) fn affected_range(&self, len: usize) -> Range<usize> {
         match self {
             Self::Write(offset, data) => (*offset).min(len)..(offset + data.len()).min(len),

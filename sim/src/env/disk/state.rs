@@ -34,15 +34,15 @@ type Callback = Box<dyn FnOnce() + Send>;
 
 #[derive(Default)]
 pub(super) struct DiskState {
-    /// By their IDs, the files that were ever used.
+    /// All files that were ever used, indexed by ID.
     pub(super) files: Vec<Content>,
-    /// Whether it can have several stores. Otherwise a new store replaces the one that the fault injectors know.
+    /// Whether the disk can hold several stores. Otherwise a new store replaces the one that injected faults target.
     pub(super) is_volume: bool,
     /// Whether the writes that a failed fsync has lost stay cached for later processes.
     pub(super) caches_failed_writes: bool,
     /// A countdown of fsyncs and changes of a length or a name, and the callback that runs when it is over.
     pub(super) trap: Option<(usize, Callback)>,
-    /// Each with the name of its file. `None` unless recording is on.
+    /// The recorded events, each with the name of its file. `None` unless recording is on.
     pub(super) events: Option<Vec<(&'static str, Noted)>>,
     pub(super) off: bool,
     /// Mounts of an earlier epoch are invalid.

@@ -26,13 +26,13 @@ pub(crate) struct DiskFiles {
 }
 
 impl FaultyDisk {
-    /// For a process that opens the store itself.
+    /// Returns the disk's file system, for a process that does not open its store through it.
     pub(crate) fn files(&self, journal_blocks: u64) -> Arc<dyn FileSystem> {
         let random = Box::new(|| unreachable!("the process does not open a store by its path"));
         Arc::new(DiskFiles { mount: self.mount(), random, journal_blocks })
     }
 
-    /// The journal of the member's store. It is created with so many blocks.
+    /// Returns the Raft journal beside the member's store. A new journal has `blocks` blocks.
     pub(crate) fn journal(&self, blocks: u64) -> BesideStore {
         BesideStore::new(self.files(blocks), Mount::STORE.as_ref(), Some(|storage| storage))
     }
@@ -64,7 +64,7 @@ impl Volume {
         self.0.state().erase();
     }
 
-    /// Another volume, with what a power cut could leave of this one.
+    /// Returns a new volume with what a power cut could leave of this one.
     #[must_use]
     pub fn snapshot(&self, seed: u64) -> Self {
         let copy = Self::default();

@@ -40,7 +40,8 @@ impl fmt::Display for Envelope {
 }
 
 impl Envelope {
-    /// For the trace hash. By Raft's log matching, the last entry's index and term identify all entries.
+    /// Summarises the message for the trace hash. By Raft's log matching property, the last entry's index and term
+    /// identify all entries.
     pub(crate) fn summary(&self) -> (MemberId, Term, [u64; 7]) {
         let fields = match &self.message {
             Message::Vote(term, index) => [0, term.0, index.0, 0, 0, 0, 0],

@@ -299,7 +299,7 @@ impl Raft {
         self.peer(member).term
     }
 
-    /// The term and index of a member's last entry. It rejects a candidate with less.
+    /// Returns the term and index of a member's last entry. The member rejects a candidate whose log is behind that.
     pub(crate) fn last_of(&self, member: MemberId) -> (Term, LogIndex) {
         let peer = self.peer(member);
         (peer.last_term(), peer.last())

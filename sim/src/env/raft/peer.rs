@@ -52,7 +52,7 @@ pub(super) struct Leader {
     /// The last entry of earlier terms.
     pub(super) barrier: LogIndex,
     pub(super) followers: BTreeMap<MemberId, Follower>,
-    /// When each of its own proposals may commit.
+    /// The leader's own uncommitted entries, each with the earliest time at which it may commit.
     pub(super) proposed: VecDeque<(LogIndex, Duration)>,
     pub(super) round: u64,
     pub(super) reads: VecDeque<PendingRead>,

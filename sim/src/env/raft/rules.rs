@@ -598,5 +598,5 @@ const INITIAL_BACKOFF: Duration = Duration::from_millis(250);
 const MAX_BACKOFF: Duration = Duration::from_secs(4);
 /// The maximum number of entries per message. The rest follow its acknowledgement.
 const MAX_ENTRIES: u64 = if cfg!(test) { 1 } else { 64 };
-/// How often a candidate sends `RequestVote`.
+/// How many times a candidate sends `RequestVote` before it gives up.
 const MAX_VOTE_ATTEMPTS: u32 = 4;
