@@ -1,4 +1,4 @@
-//! Faults that both the built-in clients and a user's meet.
+//! Faults that apply both to the built-in clients and to a user's clients.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::scenario::operation::{Activity, Disruption};
 use crate::scenario::recipe::CLIENTS;
 use crate::scenario::{Ending, PartName, Script, ScriptStep, Span};
 
-/// Gives some generated scenarios the built-in clients, which need the product's handle.
+/// Adds the built-in clients to some generated scenarios. They need the production driver's handle.
 pub(crate) fn add_recipes(scenario: &mut Script, clients: &[String]) {
     let draw = &mut Draw::stream(scenario.seed, "recipes");
     if let Some(Ending { at, .. }) = scenario.ending
@@ -33,7 +33,8 @@ pub(super) fn add_focused_recipes(draw: &mut Draw, scenario: &mut Script) {
     use ClientAction::{CutOff, Delay, Disconnect, HalfOpen, Pause, Quota, Stall};
     use ClientWindow::{Await, Request};
     let recipes = recipe_steps(scenario, Duration::ZERO);
-    // The action, its window with the most to skip, how many there are, and their shortest and longest time.
+    // Each row has the action, its window with a bound on the skips, the number of faults, and their shortest and
+    // longest duration in milliseconds.
     let (action, on, count, (shortest, longest)) = draw.weighted(&[
         // A request that outlasts its timeout is sent again, and its first copy still arrives.
         (5, (Delay, Some((Request, 4)), 4, (2_500, 3_500))),
@@ -87,7 +88,7 @@ pub(super) fn client_faults(
     (0..count).map(fault).collect()
 }
 
-/// A client loses one member, which the others may still name as their leader.
+/// Draws faults that cut a client off from one member, which the others may still name as their leader.
 pub(super) fn single_cut_offs(
     draw: &mut Draw,
     clients: &[String],
@@ -106,7 +107,8 @@ pub(super) fn single_cut_offs(
     (0..count).map(fault).collect()
 }
 
-/// Two or three clients fail at about the same time, whether they hold a lock or not. A `common` cause hits them alike.
+/// Draws faults that hit two or three clients at about the same time, whether they hold a lock or not. With `common`,
+/// all get that fault at once.
 pub(super) fn correlated(
     draw: &mut Draw,
     clients: &[String],
@@ -130,7 +132,7 @@ pub(super) fn correlated(
     (0..count).map(fault).collect()
 }
 
-/// Faults at any `await` of any task, or at any request, soon after an operation begins.
+/// Draws faults at any `await` of any task, or at any request, soon after an operation begins.
 fn delayed_awaits(draw: &mut Draw, recipes: &[ScriptStep]) -> Vec<ScriptStep> {
     use ClientAction::{Delay, Kill, Pause, Stall};
     let count = draw.pick(&[0, 4, 8, 16]).min(recipes.len());
@@ -151,7 +153,7 @@ fn delayed_awaits(draw: &mut Draw, recipes: &[ScriptStep]) -> Vec<ScriptStep> {
     (0..count).map(fault).collect()
 }
 
-/// A quota that fills up between any two requests of an operation.
+/// Draws faults that exhaust the quota between any two requests of an operation.
 fn quotas(draw: &mut Draw, recipes: &[ScriptStep]) -> Vec<ScriptStep> {
     let count = draw.pick(&[0, 0, 3, 6]).min(recipes.len());
     let fault = |_| {
@@ -169,7 +171,7 @@ pub(super) fn client_step(at: Duration, fault: &ClientFault) -> ScriptStep {
     step(at, Activity::Fault(Disruption::Client(fault.clone())).once())
 }
 
-/// For faults that end by `until`.
+/// Returns the longest duration of a fault, in milliseconds, if the faults end by `until`.
 pub(super) fn longest_fault_ms(until: Duration) -> u32 {
     u32::try_from(until.as_millis() / 2).unwrap_or(u32::MAX / 2).max(100)
 }

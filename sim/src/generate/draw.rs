@@ -1,4 +1,4 @@
-//! Named RNG streams. Integers only.
+//! Named RNG streams, which use only integer arithmetic.
 
 use std::time::Duration;
 
@@ -51,12 +51,12 @@ impl Draw {
         unreachable!("the draw is below the sum of all weights")
     }
 
-    /// Whole seconds, `least` to `most`.
+    /// Draws a duration of `least` to `most` whole seconds.
     pub(crate) fn span(&mut self, least: u32, most: u32) -> Duration {
         Duration::from_secs((least + self.below(most - least + 1)).into())
     }
 
-    /// From `least` to `most` milliseconds, roughly log-uniform.
+    /// Draws a duration of `least` to `most` milliseconds, roughly log-uniformly.
     pub(crate) fn span_ms(&mut self, least: u32, most: u32) -> Duration {
         let top = most >> self.below(1 + (most / least.max(1)).max(1).ilog2());
         Duration::from_millis((least + self.below(top.max(least) - least + 1)).into())

@@ -30,7 +30,8 @@ mod subjects;
 mod swarm;
 mod triggers;
 
-/// The weight of each profile, in about a thousand seeds: by default, with `--log modelled`, and with `--log raft`.
+/// The weight of each profile, out of about a thousand seeds. The columns are for the default, `--log modelled` and
+/// `--log raft`.
 const PROFILES: &[(Profile, [u32; 3])] = &[
     (Profile::Swarm, [370, 380, 680]),
     (Profile::Modelled(Subject::Checkpoints), [64, 68, 0]),
@@ -83,7 +84,8 @@ impl Selection {
         scenario
     }
 
-    /// The subjects rely on the built-in parts, so a custom one gets only swarms.
+    /// Draws a seed's profile. The subjects rely on the built-in parts, so a campaign with a custom part gets only
+    /// swarms.
     fn profile(&self, seed: u64) -> Profile {
         let logs = [None, Some(PartName::MODELLED), Some(PartName::RAFT)];
         let column = logs.iter().position(|log| *log == self.log).filter(|_| self.is_built_in());
@@ -143,7 +145,8 @@ fn to_leader(request: Request) -> Instruction {
     Instruction::request(None, request)
 }
 
-/// A scenario file holds no finer time, and a saved seed must replay as the seed did.
+/// Truncates a time to milliseconds. A scenario file holds no finer time, and a saved scenario must replay exactly as
+/// its seed ran.
 fn whole_millis(time: Duration) -> Duration {
     Duration::new(time.as_secs(), time.subsec_millis() * 1_000_000)
 }

@@ -8,7 +8,7 @@ use crate::scenario::operation::{Activity, Workload};
 use crate::scenario::recipe::{CLIENTS, Op, Recipe, Release};
 use crate::scenario::{Script, ScriptStep, Span};
 
-/// [`draw_recipes`] as `recipe` steps.
+/// Returns the operations of [`draw_recipes`] as `recipe` steps.
 pub(crate) fn recipe_steps(scenario: &Script, from: Duration) -> Vec<ScriptStep> {
     let to_step = |(at, recipe)| step(at, Activity::Client(Workload::Recipe(recipe)).once());
     draw_recipes(scenario, from).into_iter().map(to_step).collect()
@@ -20,7 +20,7 @@ pub(crate) fn draw_recipes(scenario: &Script, from: Duration) -> Vec<(Duration, 
     let until = scenario.recipes_end();
     let mut all = Vec::new();
     let lasting = Some(Span(until.saturating_sub(from)));
-    // Requests lead a client to the leader. One that sends none keeps its watches at a follower.
+    // Requests redirect a client to the leader. A client that sends none can keep its watches at a follower.
     let (clients, watchers) = CLIENTS.split_at(CLIENTS.len() - usize::from(draw.chance(50)));
     for &client in watchers {
         for name in [None, watched(draw, Op::WatchPrefix)] {
@@ -41,7 +41,7 @@ pub(crate) fn draw_recipes(scenario: &Script, from: Duration) -> Vec<(Duration, 
             }
         }
     }
-    // Each seed has a mix of its own: what ends sessions hides the items that they leave behind.
+    // Each seed has its own mix, because operations that end sessions hide the items that a session has leaked.
     let mix = Mix {
         clients,
         elections: draw.pick(&[10, 40, 80]),
@@ -67,11 +67,11 @@ pub(crate) fn draw_recipes(scenario: &Script, from: Duration) -> Vec<(Duration, 
 
 struct Mix {
     clients: &'static [&'static str],
-    /// In percent of the bursts.
+    /// The percentage of bursts that use elections instead of locks.
     elections: u32,
-    /// In percent of the operations.
+    /// The percentage of operations that are cancelled.
     cancels: u32,
-    /// A weight.
+    /// The weight of the operations that end a session.
     ends_sessions: u32,
 }
 
@@ -135,7 +135,7 @@ fn operation(draw: &mut Draw, mix: &Mix, is_election: bool, name: Option<&str>) 
     recipe
 }
 
-/// Keys with and without the ordered index. Other clients use the item `a`.
+/// Draws the key or prefix to watch, with or without the ordered index. Other clients use the item `a`.
 fn watched(draw: &mut Draw, op: Op) -> Option<String> {
     let queues = [Some("lessor.queue/"), Some("lessor.queue/lock/")];
     let name = if op == Op::WatchPrefix {

@@ -1,4 +1,4 @@
-//! Faults and clients that any seed may get, each from a stream of its own, as users' faults are.
+//! Faults and clients that any seed may get. Like a user's faults, each is drawn from its own RNG stream.
 
 use lessor::{LeaseId, MemberId};
 use strum::VariantArray as _;
@@ -9,7 +9,7 @@ use crate::scenario::operation::{Activity, Disruption, Edit, Workload};
 use crate::scenario::{Instruction, Script, ScriptStep, Span};
 
 pub(crate) fn add_staged(scenario: &mut Script) {
-    // Only `RedbBackend::with_storage` leaves the validation to the driver, and few seeds open their stores so.
+    // Only `RedbBackend::with_storage` leaves the validation to the driver, and few seeds open their stores that way.
     let edits = if scenario.deployment.custom_storage { 90 } else { 10 };
     let is_editable = scenario.has_editable_stores();
     let has_peers = scenario.members > 1;

@@ -1,4 +1,4 @@
-//! Makes rare paths of the members common: lowers their thresholds, and recovers from what they have stored.
+//! Makes the members' rare code paths common: lowers their thresholds, and runs recovery on what they have stored.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ pub(crate) fn add_stress(scenario: &mut Script, host_knobs: &[Knob]) {
     if is_raft && draw.chance(40) {
         scenario.deployment.keep = draw.pick(&[1, 1, 2, 4]);
     }
-    // The simulator's own journal store makes no promise about such writes.
+    // The simulator's own journal store does not support a page cache that keeps the writes of a failed fsync.
     scenario.deployment.caches_failed_writes =
         scenario.store != PartName::JOURNAL && Draw::stream(scenario.seed, "page-cache").chance(50);
     let Some(Ending { at: until, .. }) = scenario.ending else { return };
@@ -36,7 +36,7 @@ pub(crate) fn add_stress(scenario: &mut Script, host_knobs: &[Knob]) {
     }
     reopen_at_fsyncs(draw, scenario, until);
     if !scenario.is_calm() && draw.chance(15) {
-        // The ending restarts them.
+        // All members lose power just before the liveness phase, which restarts them.
         let at = until.saturating_sub(Duration::from_millis(1));
         for member in (1..=scenario.members.into()).map(MemberId) {
             let crash =
@@ -47,7 +47,8 @@ pub(crate) fn add_stress(scenario: &mut Script, host_knobs: &[Knob]) {
     scenario.steps.sort_by_key(|step| step.at);
 }
 
-/// A member's first fsyncs are those of its creation or recovery, so many begin at a start.
+/// Adds steps that reopen crash images taken at a member's next fsyncs. Many of these steps come when the member
+/// starts, because its first fsyncs are those of creation or recovery.
 fn reopen_at_fsyncs(draw: &mut Draw, scenario: &mut Script, until: Duration) {
     let reopen = |count| Activity::Admin(Procedure::ReopenAtFsyncs { count });
     if !scenario.offers(reopen(0).needs()) {

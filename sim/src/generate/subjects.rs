@@ -1,5 +1,6 @@
-//! Short scenarios about one subject. A swarm of all faults rarely keeps one mechanism busy, and reaches its windows only
-//! by luck. Here the settings and the clients open them all the time, and a few kinds of faults hit them again and again.
+//! Short scenarios about one subject. A swarm of all faults rarely keeps one mechanism busy, and reaches its windows
+//! only by luck. Here the settings and the clients open those windows all the time, and a few kinds of faults hit them
+//! repeatedly.
 
 use std::time::Duration;
 
@@ -31,7 +32,7 @@ pub(super) enum Subject {
     Storage,
     Restores,
     Locks,
-    /// One kind of unfinished work meets one input after another.
+    /// One window is held open repeatedly, and a different input may arrive in it each time.
     Overlaps,
 }
 
@@ -72,7 +73,7 @@ pub(super) fn generate(seed: u64, subject: Subject, is_raft: bool) -> Script {
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "each method singles out a few")]
 impl Subject {
-    /// The windows that it opens, the requests that meet them, and the faults that matter to it.
+    /// Returns the windows that the subject opens, the requests to send in them, and the faults that matter to it.
     fn targets(self) -> (&'static [Window], &'static [Related], &'static [FaultKind]) {
         use FaultKind::*;
         use Related::{
@@ -152,7 +153,7 @@ impl Focus<'_> {
         }
     }
 
-    /// Renews arrive just before and after their deadlines, and some callers give up on them.
+    /// Renews arrive just before and after their deadlines, and some of them time out at the client.
     fn deadlines(&mut self) {
         self.scenario.log.confirm = self.draw.span_ms(50, 400);
         let ttl = self.draw.span_ms(500, 1_500);
@@ -176,7 +177,7 @@ impl Focus<'_> {
         }
     }
 
-    /// A subscriber's buffer fills, and it reads again or leaves.
+    /// A subscriber's buffer fills, and the subscriber then resumes reading or disconnects.
     fn subscribers(&mut self) {
         self.lower(&EXPIRED_BATCHES, 3);
         self.scenario.config.all.subscriber_patience = self.draw.span_ms(100, 2_000);
@@ -258,7 +259,7 @@ impl Focus<'_> {
         self.add(at, Activity::Admin(Procedure::ReopenAtFsyncs { count }).at(member, None));
     }
 
-    /// The cluster returns to one backup several times, while members pick IDs.
+    /// The cluster is restored from the same backup several times, while members pick lease IDs.
     fn restores(&mut self) {
         for _ in 0..20 {
             let at = self.draw.moment(self.until);

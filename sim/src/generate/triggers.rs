@@ -25,10 +25,10 @@ pub(crate) fn add_triggers(scenario: &mut Script) {
     let draw = &mut Draw::stream(scenario.seed, "triggers");
     let operations = if scenario.store == PartName::JOURNAL { 3 } else { 24 };
     let limits = Limits { members: scenario.members, until, operations };
-    // A cluster must be left alone for a while to owe availability.
+    // On Raft most seeds get no triggers, because availability is checked only after a period without faults.
     let none = if scenario.log_name == PartName::RAFT { 20 } else { 1 };
     let count = draw.weighted(&[(none, 0), (3, 3), (5, 8)]);
-    // Some seeds hold one activity open again and again, so that all others meet it.
+    // Some seeds hold the same window open repeatedly, so that all other activities overlap with it.
     let focus = draw.chance(25).then(|| window(draw, &scenario.log_name));
     for _ in 0..count {
         let on = focus.unwrap_or_else(|| window(draw, &scenario.log_name));
@@ -49,7 +49,7 @@ pub(crate) fn add_triggers(scenario: &mut Script) {
     scenario.steps.sort_by_key(|step| step.at);
 }
 
-/// A trigger that meets this window again and again, with these requests and at most one of these faults.
+/// Draws a trigger that fires repeatedly in this window, with some of these requests and at most one of these faults.
 pub(super) fn repeated(
     draw: &mut Draw,
     on: Window,
@@ -97,7 +97,7 @@ pub(super) fn overlap(draw: &mut Draw, on: Window, log: &PartName, limits: &Limi
     arm(MemberId(1), spec)
 }
 
-/// Leaves time for the next overlap.
+/// Shortens a fault, to leave time for the next overlap.
 fn shorten(fault: &mut Fault) {
     let longest = Duration::from_millis(700);
     match fault {
@@ -143,7 +143,7 @@ pub(super) fn aim_at(draw: &mut Draw, on: Window, limits: &Limits) -> Instructio
         spec.restart_after = Some(Span(draw.span_ms(50, 1_500)));
     }
     if on == Window::Reconfiguration {
-        // A change takes several such entries.
+        // A membership change takes several such entries.
         spec.times = Some(2 + draw.below(6));
     }
     spec.faults.retain(|fault| fault.is_possible_on(&PartName::RAFT));
@@ -154,7 +154,7 @@ fn arm(member: MemberId, spec: TriggerSpec) -> Instruction {
     Activity::Fault(Disruption::Trigger(spec)).at(member, None)
 }
 
-/// A trigger that aborts this member whenever it has applied a membership change, before it can save that.
+/// Draws a trigger that aborts this member each time it has applied a membership change, but not yet persisted it.
 pub(super) fn abort_at_reconfiguration(draw: &mut Draw, member: MemberId) -> Instruction {
     let spec = TriggerSpec {
         on: Window::Reconfiguration,
@@ -196,7 +196,7 @@ fn trigger(draw: &mut Draw, on: Window, limits: &Limits) -> TriggerSpec {
     let count = draw.weighted(&[(4, 0), (4, 1), (2, 2)]);
     let mut faults: Vec<_> = (0..count).filter_map(|_| fault(draw, limits)).collect();
     if !faults.is_empty() && draw.chance(15) {
-        // A window inside the window.
+        // Stop or pause the member first, so that the other faults hit a second window inside the first.
         let member = MemberId(1);
         let span = Span(draw.span_ms(100, 8_000));
         faults.insert(0, draw.pick(&[Fault::Stop { member }, Fault::Pause { member, span }]));
@@ -242,7 +242,7 @@ fn torn_commits(draw: &mut Draw, limits: &Limits) -> [ScriptStep; 2] {
     ]
 }
 
-/// A fault of member 1. Most end or suspend the process, since that leaves an activity half done.
+/// Draws a fault of member 1. Most faults end or suspend the process, since that leaves an activity half done.
 fn fault(draw: &mut Draw, limits: &Limits) -> Option<Fault> {
     use FaultKind::{Abort, Crash, Depose, Elect, FailLog, FailSync, Jump, Pause, Stop};
     let kind = if draw.chance(60) {

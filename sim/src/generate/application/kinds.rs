@@ -9,7 +9,7 @@ use crate::scenario::operation::{Activity, Disruption, Procedure};
 use crate::scenario::{FaultKind, Instruction};
 
 impl Deployed {
-    /// All that its seeds may have.
+    /// Returns the names of all kinds of faults that the application's seeds may have.
     pub(crate) fn kinds(&self) -> Vec<&'static str> {
         let mut kinds = Vec::from_iter(ClientAction::VARIANTS.iter().map(<&str>::from));
         kinds.extend(member_faults().map(FaultKind::name));

@@ -24,7 +24,7 @@ mod servers;
 pub(super) mod survey;
 mod targeted;
 
-/// What a test has said of its application and its cluster.
+/// A test's description of its application and its cluster.
 pub(crate) struct Deployed {
     /// The cluster's shape, without faults.
     pub(crate) empty: Script,
@@ -32,7 +32,7 @@ pub(crate) struct Deployed {
     /// Whether the members run a server program.
     pub(crate) has_servers: bool,
     pub(crate) is_on_raft: bool,
-    /// What the servers can imitate of etcd.
+    /// The behaviours of etcd that the servers can imitate.
     pub(crate) behaviours: &'static [Behaviour],
     /// The kinds of faults that the test does not want.
     pub(crate) left_out: Vec<String>,
@@ -42,7 +42,7 @@ pub(crate) struct Deployed {
 pub(crate) type Plan = fn(&mut dyn FnMut(u32) -> u32) -> Vec<&'static str>;
 
 impl Deployed {
-    /// An empty survey, and the run that fills it.
+    /// Returns an empty survey, and the scenario whose run fills it in.
     pub(crate) fn survey(&self) -> (Survey, Script) {
         let survey = Survey::new(self.limits().until);
         let mut steps = vec![await_leader()];
@@ -51,7 +51,7 @@ impl Deployed {
         (survey, self.scenario(0, steps))
     }
 
-    /// A seed that tests the application.
+    /// Generates a scenario that tests the application, with faults aimed at the windows in the survey.
     pub(crate) fn targeted(&self, seed: u64, survey: &Survey) -> Script {
         let mut draw = Draw::stream(seed, "application/faults");
         let mut steps = Vec::from_iter(draw.chance(90).then(await_leader));
@@ -73,7 +73,7 @@ impl Deployed {
         kind_of(&step.action).is_some_and(|kind| self.left_out.iter().any(|it| it == kind))
     }
 
-    /// A seed that tests the members. It may have any fault, and lowers these knobs.
+    /// Generates a scenario that tests the members. It may have any fault, and may lower these knobs.
     pub(crate) fn swarm(&self, seed: u64, knobs: &[lessor::knobs::Knob]) -> Script {
         let draw = &mut Draw::stream(seed, "application/faults");
         let clients = &self.clients;
@@ -106,7 +106,8 @@ impl Deployed {
         scenario
     }
 
-    /// A seed for an operator. Each episode has a seed of its own, so that removing one leaves the choices of the others.
+    /// Generates a scenario of operator episodes. Each episode has its own seed, so that removing one does not change
+    /// the random choices of the others.
     pub(crate) fn episodes(&self, seed: u64, knobs: &[lessor::knobs::Knob], plan: Plan) -> Script {
         let mut draw = Draw::stream(seed, "episodes");
         let names = plan(&mut |bound| draw.below(bound));
@@ -121,7 +122,7 @@ impl Deployed {
         scenario
     }
 
-    /// Whether its runs have room for a fault that outlasts a lease.
+    /// Whether the runs are long enough for a fault that outlasts a lease with this TTL.
     pub(crate) fn outlasts(&self, ttl: Duration) -> bool {
         targeted::can_outlast(self.limits().until, ttl)
     }
@@ -131,13 +132,13 @@ impl Deployed {
         Limits { members: self.empty.members, until, operations: 3 }
     }
 
-    /// The modelled log cannot make a snapshot of an application's tables.
+    /// Whether every seed must run on Raft. The modelled log cannot take a snapshot of an application's tables.
     fn needs_raft(&self) -> bool {
         let has_tables = self.empty.store == PartName::APPLICATION;
         self.is_on_raft || self.has_servers || has_tables && self.empty.members > 1
     }
 
-    /// Most seeds use the modelled log, which is several times cheaper.
+    /// Builds a scenario from these steps. Most seeds use the modelled log, which is several times cheaper than Raft.
     fn scenario(&self, seed: u64, mut steps: Vec<ScriptStep>) -> Script {
         let draw = &mut Draw::stream(seed, "application");
         let members = self.empty.members;
@@ -175,7 +176,7 @@ fn await_leader() -> ScriptStep {
     step(Duration::ZERO, Activity::Client(Workload::AwaitLeader {}).once())
 }
 
-/// Some code runs only once, with a client's first requests.
+/// Draws a fault at one of a client's first requests, because some code runs only once, at start-up.
 fn start_up_fault(draw: &mut Draw, clients: &[String], until: Duration) -> ScriptStep {
     use ClientAction::{CutOff, Kill, Pause};
     let action = draw.weighted(&[(3, Pause), (1, CutOff), (1, Kill)]);

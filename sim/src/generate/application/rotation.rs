@@ -2,7 +2,8 @@
 
 use crate::generate::draw::Draw;
 
-/// The items of a seed. Seeds take as many as `shares` says, in a cycle. Each pass has another order.
+/// Returns a seed's items. Consecutive seeds cycle through `shares`, which says how many items each takes. Each pass
+/// through the items has a different order.
 pub(super) fn rotate<'a, T>(items: &'a [T], name: &str, seed: u64, shares: &[u8]) -> Vec<&'a T> {
     if items.is_empty() {
         return Vec::new();

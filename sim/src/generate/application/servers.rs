@@ -1,4 +1,4 @@
-//! What the clients of an etcd server meet, beyond the faults of any application.
+//! The faults that only the clients of an etcd server see, in addition to those of any application.
 
 use std::time::Duration;
 
@@ -14,11 +14,11 @@ use crate::scenario::client_fault::{ClientAction, ClientFault};
 use crate::scenario::operation::{Activity, Disruption, Procedure};
 use crate::scenario::{Fault, FaultKind, Instruction, Script, ScriptStep, Span};
 
-/// A fault of the cluster that only the clients of a server meet.
+/// A cluster fault that affects only the clients of a server.
 #[derive(Clone, Copy)]
 pub(super) enum ServerFault {
     RollingRestart,
-    /// A write times out, and has applied or not.
+    /// A write times out, and may or may not have been applied.
     LoseAnswers,
     LoseRequests,
     Reset,
@@ -56,7 +56,7 @@ impl ServerFault {
     }
 }
 
-/// Adds a random number of each.
+/// Adds a random number of server faults and broken streams.
 pub(super) fn add_server_faults(
     draw: &mut Draw,
     clients: &[String],
@@ -82,7 +82,7 @@ pub(super) fn add_server_faults(
     }
 }
 
-/// Each is a step, so that shrinking keeps only those that matter.
+/// Adds the etcd behaviours that this seed imitates. Each is a step, so that shrinking keeps only those that matter.
 pub(super) fn add_behaviours(scenario: &mut Script, behaviours: &[Behaviour], until: Duration) {
     let draw = &mut Draw::stream(scenario.seed, "application/behaviours");
     let imitate = |Behaviour { name, occurrence }: &Behaviour| {
@@ -101,7 +101,7 @@ pub(super) fn add_behaviours(scenario: &mut Script, behaviours: &[Behaviour], un
     scenario.steps.sort_by_key(|step| step.at);
 }
 
-/// An fsync of the leader outlasts etcd's request timeout.
+/// Stalls an fsync of the leader for longer than etcd's request timeout.
 fn stall_leader(draw: &mut Draw, member: MemberId, until: Duration, steps: &mut Vec<ScriptStep>) {
     let stall = draw.span(9, 14);
     let span = Duration::from_secs(3);
@@ -135,7 +135,7 @@ pub(super) fn add_member_changes(scenario: &mut Script) {
     scenario.steps.sort_by_key(|step| step.at);
 }
 
-/// It includes the leader, and so a failover.
+/// Restarts the members in turn. That includes the leader, and so causes a failover.
 fn rolling_restart(draw: &mut Draw, limits: &Limits, steps: &mut Vec<ScriptStep>) {
     let mut at = draw.moment(limits.until / 2);
     let is_graceful = draw.chance(70);
@@ -150,7 +150,7 @@ fn rolling_restart(draw: &mut Draw, limits: &Limits, steps: &mut Vec<ScriptStep>
     }
 }
 
-/// While the client is away, the history is often compacted.
+/// Adds a fault that breaks a client's streams, and often compacts the history while the client is disconnected.
 pub(super) fn break_streams(
     draw: &mut Draw,
     at: Duration,

@@ -1,4 +1,4 @@
-//! Which windows an application reaches, as one run shows. Its seeds aim their faults at these.
+//! Records, in one run, which windows an application reaches. The application's seeds aim their faults at these.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,14 +9,15 @@ use crate::generate::clients::client_step;
 use crate::scenario::client_fault::{ClientAction, ClientFault, ClientWindow};
 use crate::scenario::{ScriptStep, Span};
 
-/// Its run is calm at first. Then all clients are disconnected until the faults end, which shows how they recover.
+/// The windows that an application has reached. The survey's run has no faults at first. Then all clients are
+/// disconnected until the faults end, which shows how they recover.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Survey {
     calm_until: Duration,
-    /// In the order in which they were first reached.
+    /// The sites, in the order in which they were first reached.
     sites: Vec<Site>,
     handles_stop: bool,
-    /// Of the leases that clients have asked for.
+    /// The TTLs of the leases that clients have requested.
     ttls: BTreeSet<Duration>,
 }
 
@@ -26,14 +27,14 @@ pub(super) struct Site {
     pub(super) window: ClientWindow,
     pub(super) call: Option<String>,
     pub(super) clients: BTreeSet<String>,
-    /// How often it was reached in the calm part; 0 if only a recovery reaches it.
+    /// How often the site was reached in the fault-free part of the run; 0 if only a recovery reaches it.
     pub(super) count: u32,
-    /// Whether it was still reached in the second half of that, and so not only at start-up.
+    /// Whether the site was reached in the second half of the fault-free part, and so not only at start-up.
     pub(super) recurs: bool,
 }
 
 impl Survey {
-    /// For runs whose faults end at this time.
+    /// Creates an empty survey for runs whose faults end at this time.
     pub(crate) fn new(faults_end: Duration) -> Self {
         Self {
             calm_until: faults_end / 2,
@@ -43,7 +44,7 @@ impl Survey {
         }
     }
 
-    /// The faults of its run.
+    /// Returns the faults of the survey's run, which disconnect each client.
     pub(super) fn steps(&self, clients: &[String]) -> Vec<ScriptStep> {
         let disconnect = |client: &String| {
             let lasts = Span(self.calm_until);
@@ -95,7 +96,7 @@ impl Survey {
         self.ttls.insert(ttl);
     }
 
-    /// In rising order.
+    /// Returns the requested TTLs in ascending order.
     pub(crate) fn ttls(&self) -> impl Iterator<Item = Duration> {
         self.ttls.iter().copied()
     }

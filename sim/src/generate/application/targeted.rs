@@ -12,13 +12,13 @@ use crate::generate::swarm::faults::Limits;
 use crate::scenario::client_fault::{ClientAction, ClientFault, ClientWindow};
 use crate::scenario::{FaultKind, ScriptStep, Span};
 
-/// Few faults leave a mistake's effect visible at the end, and many overlap. The periods have no common factor, so all
-/// combinations occur.
+/// The numbers of faults vary by seed: with few faults a bug's effect stays visible at the end, and with many the
+/// faults overlap. The three periods have no common factor, so all combinations occur.
 const PAIRS_PER_SEED: [u8; 4] = [2, 4, 1, 5];
 const EPISODES_PER_SEED: [u8; 3] = [1, 0, 2];
 const CLUSTER_FAULTS_PER_SEED: [u8; 5] = [1, 0, 3, 0, 2];
 
-/// The time in which a lease is revoked, once its TTL has passed.
+/// The time allowed for a lease to be revoked, once its TTL has passed.
 const EXPIRY_MARGIN: Duration = Duration::from_secs(1);
 
 /// The RPCs of etcd that stream the history.
@@ -39,13 +39,13 @@ pub(super) struct Targeted<'a> {
 #[derive(Clone, Copy)]
 enum Episode {
     Any(ClientAction),
-    /// Two or three clients fail at about the same time: alike, as in a power cut, or each in its own way.
+    /// Two or three clients fail at about the same time: all in this way, as in a power cut, or each in its own way.
     Together(Option<ClientAction>),
-    /// A client loses one member, which the others may still name as their leader.
+    /// A client is cut off from one member, which the others may still name as their leader.
     LoseMember,
     ClockStep(ClientAction),
     BrokenWatch(ClientAction),
-    /// Comes after the other faults, which would end a process that is stuck.
+    /// A fault that comes after all others, because they could end a process that it has left stuck.
     Last(ClientAction),
 }
 
@@ -76,7 +76,7 @@ impl Targeted<'_> {
         }
     }
 
-    /// The faults whose effects differ in a window.
+    /// Returns the faults that have distinct effects in this site's window.
     fn actions(&self, site: &Site) -> Vec<ClientAction> {
         use ClientAction::{
             CutOff, Delay, Disconnect, FailCalls, HalfOpen, HangCalls, Kill, LoseResponses,
@@ -105,7 +105,7 @@ impl Targeted<'_> {
         let clients = Vec::from_iter(site.clients.iter().cloned());
         let mut client = self.draw.chance(40).then(|| self.draw.pick(&clients));
         let (at, skip) = if site.count == 0 {
-            // Only a recovery reaches it.
+            // Only a recovery reaches this site, so disconnect a client first.
             let lasts = self.span();
             let victim = self.draw.pick(&clients);
             let at = self.draw.moment(self.limits.until / 2);
@@ -159,7 +159,7 @@ impl Targeted<'_> {
 
     fn add_episode(&mut self, episode: Episode) {
         let at = self.early_moment();
-        // `None` is the last to acquire.
+        // Without a client's name, the fault hits the client that acquired last.
         let is_named = !self.survey.reaches(ClientWindow::Acquire) || self.draw.chance(40);
         let client = is_named.then(|| self.draw.pick(self.clients));
         let lasts = self.span();
@@ -185,7 +185,7 @@ impl Targeted<'_> {
                 let cut_off = ClientFault::new(ClientAction::CutOff, lasts, client);
                 self.push(at, &ClientFault { from, ..cut_off });
             }
-            // A step misleads a client most while it cannot renew.
+            // A clock step misleads a client most while the client cannot renew.
             Episode::ClockStep(action) => {
                 let on = Some(ClientWindow::Clock);
                 let holder = client.is_none().then_some(true);
@@ -219,7 +219,7 @@ impl Targeted<'_> {
         self.draw.moment(self.limits.until * quarters / 4)
     }
 
-    /// Most mistakes need a fault that outlasts a lease.
+    /// Draws a fault's duration. Most bugs need a fault that outlasts a lease.
     fn span(&mut self) -> Span {
         let ttls =
             Vec::from_iter(self.survey.ttls().filter(|ttl| can_outlast(self.limits.until, *ttl)));
@@ -242,7 +242,8 @@ pub(super) fn can_outlast(until: Duration, ttl: Duration) -> bool {
     ttl.saturating_add(EXPIRY_MARGIN) <= until * 7 / 8
 }
 
-/// All are within what the engine tolerates: no lost disk, no restore, no clock step.
+/// Returns the kinds of member faults. The engine tolerates them all: none loses a disk, restores a backup or steps a
+/// clock.
 pub(super) fn member_faults() -> impl Iterator<Item = FaultKind> {
     use FaultKind::{Block, Crash, Delay, Isolate, Kill, Noise, Partition, Pause, SlowDisk, Stop};
     [Crash, Kill, Stop, Pause, SlowDisk, Isolate, Partition, Block, Delay, Noise].into_iter()

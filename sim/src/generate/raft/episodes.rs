@@ -1,4 +1,4 @@
-//! Incidents and procedures on an otherwise healthy Raft cluster, which then owes availability.
+//! Incidents and procedures on an otherwise healthy Raft cluster, which must therefore stay available.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::scenario::operation::{Activity, Disruption, LogEdit, Procedure, Rebui
 use crate::scenario::trigger::Window;
 use crate::scenario::{Fault, Instruction, ScriptStep, Span, Unsynced};
 
-/// Twice as long as a failover may take.
+/// The length of an episode: twice as long as a failover may take.
 pub(super) const EPISODE: Duration = Duration::from_secs(8);
 
 #[derive(Clone, Copy)]
@@ -60,9 +60,9 @@ pub(super) struct Plan<'a> {
     pub(super) steps: Vec<ScriptStep>,
     /// Whether the cluster has no clients.
     pub(super) is_idle: bool,
-    /// Whether its stores may defer commits.
+    /// Whether the members' stores may defer commits.
     pub(super) defers_commits: bool,
-    /// The knobs that must have their least value.
+    /// The knobs that must have their minimum value.
     pub(super) lowest: Vec<Knob>,
 }
 
@@ -74,7 +74,7 @@ impl<'a> Plan<'a> {
         max_log_bytes: u32,
         datagrams: bool,
     ) -> Self {
-        // An idle cluster hides what only an entry would reveal.
+        // Some clusters are idle, so that the members must detect problems which a new entry would otherwise reveal.
         let start = draw.span_ms(500, 2_500);
         let is_idle = draw.chance(15);
         let mut plan = Self {
@@ -105,7 +105,7 @@ impl<'a> Plan<'a> {
         plan
     }
 
-    /// Waits until a known leader has settled. Returns it and a follower.
+    /// Promotes a random member, and waits until its leadership has settled. Returns that leader and a follower.
     fn settle(&mut self) -> (MemberId, MemberId) {
         let leader = self.draw.member(self.members);
         self.add(0, Instruction::request(Some(leader), Request::Promote));
@@ -113,7 +113,7 @@ impl<'a> Plan<'a> {
         (leader, self.draw.other(leader, self.members))
     }
 
-    /// Nothing fails, so the bounds on latency and traffic apply.
+    /// Adds an episode in which nothing fails, so that the bounds on latency and traffic apply.
     fn routine(&mut self) {
         let (leader, follower) = self.settle();
         if self.draw.chance(50) {
@@ -133,7 +133,7 @@ impl<'a> Plan<'a> {
         self.throttle(follower);
     }
 
-    /// The same, and something interrupts it while it catches up.
+    /// A follower falls behind, and faults interrupt it while it catches up.
     fn catch_up(&mut self) {
         let (leader, follower) = self.settle();
         self.fall_behind(follower);
@@ -166,7 +166,7 @@ impl<'a> Plan<'a> {
         self.end_episode();
     }
 
-    /// Something fails for longer than a failover may take.
+    /// Adds an incident: a fault that lasts longer than a failover may take.
     fn incident(&mut self) {
         let (leader, follower) = self.settle();
         let member = self.draw.pick(&[leader, follower]);
@@ -175,7 +175,8 @@ impl<'a> Plan<'a> {
         match self.draw.weighted(&INCIDENTS) {
             Incident::ReplacedTail => self.replace_tail(leader),
             Incident::FailedFsyncs => {
-                // No write that a failed fsync has lost may count for a quorum. The next checkpoint would hide it.
+                // A write lost by a failed fsync must not count for a quorum. Reopen the disks soon, because the next
+                // checkpoint would hide the loss.
                 self.load(0);
                 for member in self.all() {
                     let unsynced = Unsynced::Drop;
@@ -196,7 +197,7 @@ impl<'a> Plan<'a> {
                 self.start += Duration::from_secs(4);
             }
             Incident::HangWithoutQuorum => {
-                // The leader's disk hangs while it has no quorum without itself to compare with.
+                // The leader's disk hangs while the other members form no quorum against which to compare it.
                 self.is_idle = true;
                 self.fault(
                     0,
@@ -281,7 +282,7 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// An isolated leader saves a long tail, which its successor replaces with a shorter one.
+    /// An isolated leader persists a long tail of entries, which its successor replaces with a shorter one.
     fn replace_tail(&mut self, leader: MemberId) {
         self.is_idle = true;
         self.lowest.push(MAX_ROW_BYTES);
@@ -301,7 +302,8 @@ impl<'a> Plan<'a> {
         let leave = |member| Fault::Leave { member, loses_disk: false, gets_copy: false };
         match self.draw.weighted(&[(2, 0), (3, 1), (3, 2), (2, 3), (2, 4), (4, 5), (5, 6)]) {
             6 => {
-                // A follower fails at each step of a replacement. Its slow disk keeps the save behind the apply.
+                // A follower fails at each step of a replacement. Its slow disk makes it apply each change before it
+                // has persisted it.
                 let by = Span(self.draw.span_ms(100, 200));
                 let span = Some(Span(EPISODE));
                 self.add(0, Instruction::request(Some(MemberId(1)), Request::Promote));
@@ -314,7 +316,7 @@ impl<'a> Plan<'a> {
                 // Three voters remain.
                 self.members = self.members.max(4);
                 self.fault(2_500, leave(second));
-                // Long enough for the status of a settled cluster.
+                // Wait long enough for the cluster's status to settle.
                 self.start += Duration::from_secs(8);
             }
             5 => {
@@ -335,7 +337,7 @@ impl<'a> Plan<'a> {
                 }
                 self.fault(7_500, Fault::Leave { member: second, loses_disk: true, gets_copy });
                 if self.draw.chance(30) {
-                    // Of three, this one cannot go until the other has.
+                    // In a cluster of three, this member cannot be removed until member 2 has been.
                     self.fault(8_500, leave(last));
                 }
                 self.start += Duration::from_secs(6);
@@ -350,7 +352,7 @@ impl<'a> Plan<'a> {
                 }
                 self.fault(3_000, leave(second));
                 if self.draw.chance(50) {
-                    // So that the change waits behind another save.
+                    // Add load and slow disks, so that the membership change waits behind another disk write.
                     self.load(0);
                     let by = Span(self.draw.span_ms(100, 400));
                     let span = Some(Span(EPISODE));
@@ -421,7 +423,7 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// The member's next disk operation outlasts the episode.
+    /// Hangs the member's disk: its next operation outlasts the episode.
     fn hang(&mut self, at_ms: u64, member: MemberId) {
         let by = Span(EPISODE * 3 / 2);
         let span = Some(Span(Duration::from_secs(1)));
@@ -440,7 +442,7 @@ impl<'a> Plan<'a> {
         self.start = (self.start + EPISODE).max(last + Duration::from_secs(1));
     }
 
-    /// Writes that fill the log several times over, or hardly at all.
+    /// Adds a write load, which either fills the log several times over or hardly at all.
     fn load(&mut self, at_ms: u64) {
         self.load_for(at_ms, Duration::from_secs(7));
     }

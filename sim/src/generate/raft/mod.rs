@@ -1,5 +1,5 @@
-//! Scenarios for the Raft host. Some have the usual swarm of faults. Most have one or two incidents or
-//! procedures on an otherwise healthy cluster, which then owes availability.
+//! Scenarios for the Raft host. Some have the usual swarm of faults. Most have one or two incidents or procedures on an
+//! otherwise healthy cluster, which must therefore stay available.
 
 use std::num::NonZeroU32;
 use std::time::Duration;
@@ -33,8 +33,8 @@ pub(crate) fn maybe_on_raft(scenario: Script) -> Script {
     if Draw::stream(scenario.seed, "raft").chance(percent) { moved } else { scenario }
 }
 
-/// Whether it runs as deployed: with TCP, the journal, deferred commits, and clients that `connect`. Those triple the cost
-/// of a seed.
+/// Whether the scenario runs as deployed: with TCP, the journal, deferred commits, and clients that `connect`. Such
+/// clients triple the cost of a seed.
 pub(super) fn has_remote_clients(scenario: &Script) -> bool {
     let grants = |it: &ScriptStep| {
         matches!(it.action, Instruction::Request { request: Request::Grant { .. }, .. })
@@ -64,7 +64,7 @@ fn swarm(draw: &mut Draw, scenario: &mut Script) {
         faults::change_membership(draw, scenario.members, until, &mut scenario.steps);
     }
     if scenario.store == PartName::REDB && draw.chance(25) {
-        // The log gets a disk of its own, so either can lose what the other keeps.
+        // The log gets a disk of its own, so that the log and the store can each lose what the other keeps.
         scenario.store = PartName::JOURNAL;
     }
     if !scenario.is_calm() && draw.chance(50) {
@@ -156,7 +156,7 @@ pub(super) fn limits(members: u8) -> Limits {
     Limits { members, until: EPISODE, operations: 24 }
 }
 
-/// Half of the clusters on datagrams have a member of protocol 4.
+/// Sets the deployment of a Raft cluster. Half of the clusters on datagrams have a member that speaks protocol 4.
 pub(super) fn deploy(draw: &mut Draw, scenario: &mut Script, datagrams: bool) {
     let legacy = datagrams.then(|| draw.member(scenario.members)).filter(|_| draw.chance(50));
     let settings = &mut scenario.deployment;

@@ -85,7 +85,7 @@ impl FaultKind {
             }
             Self::Pause => Fault::Pause { member, span: Span(draw.span_ms(100, 30_000)) },
             Self::Starve => {
-                // Often all members run on the same kind of machine.
+                // Often all members are starved, because they run on the same kind of machine.
                 let fault = Fault::Starve { member, by: Span(draw.span_ms(1, 300)), span };
                 if draw.chance(50) {
                     steps.extend(
@@ -140,7 +140,7 @@ impl FaultKind {
             Self::Jump => {
                 let span = draw.span_ms(1, 60_000);
                 let back = draw.chance(50);
-                // Up to a minute, or from 1970 to now.
+                // The clock steps by up to a minute, or by as much as the time since 1970.
                 let span = Span(span * if draw.chance(10) { 1_000_000 } else { 1 });
                 Fault::Jump { member, by: Signed { span, back } }
             }
@@ -159,7 +159,7 @@ impl FaultKind {
             }
             Self::Abort => {
                 then(Fault::Restart { member });
-                // So that a commit is in flight.
+                // Slow the disk first, so that a commit is in flight at the abort.
                 let slow = at.saturating_sub(draw.span_ms(10, 1_000));
                 let fault = Fault::SlowDisk { member, by: Span(draw.span_ms(500, 3_000)), span };
                 if draw.chance(60) {
@@ -256,12 +256,13 @@ pub(in crate::generate) fn change_membership(
         always_there -= u8::from(joins || leaves);
         if leaves {
             at += draw.moment(until - at);
-            // Not before all peers know each other, and never two of three.
+            // A member loses its disk only after all peers know each other. At most one member does, and only in a
+            // cluster of three or more.
             let loses_disk = draw.chance(40) && !joins && !one_is_lost && at > MET;
             one_is_lost |= loses_disk;
             let gets_copy = loses_disk && draw.chance(50);
             if gets_copy {
-                // Then all peers have contact with it once more.
+                // The member restarts after the copy, early enough for all peers to have contact with it again.
                 let copied = at.saturating_sub(draw.span_ms(5_000, 15_000));
                 for (after, fault) in [
                     (0, Fault::CopyDisk { member }),
@@ -278,7 +279,7 @@ pub(in crate::generate) fn change_membership(
                 .push(step(at, Instruction::Fault(Fault::Leave { member, loses_disk, gets_copy })));
         }
     }
-    // Until it is removed, the others must be a majority without it.
+    // Until a member without its disk is removed, the others must form a quorum without it.
     for step in steps[first..].iter_mut().filter(|_| always_there < 2) {
         if let Instruction::Fault(Fault::Leave { loses_disk, gets_copy, .. }) = &mut step.action {
             *loses_disk = false;
@@ -287,7 +288,7 @@ pub(in crate::generate) fn change_membership(
     }
 }
 
-/// By then the members know each other's stores, unless one was partitioned from the start.
+/// The time by which the members know each other's stores, unless one was partitioned from the start.
 const MET: Duration = Duration::from_secs(5);
 
 fn crash(draw: &mut Draw, member: MemberId, operations: u32) -> Crash {
@@ -464,7 +465,7 @@ pub(in crate::generate) fn refuse_deletions(
     for _ in 0..1 + draw.below(3) {
         let at = draw.moment(until);
         let span = Some(Span(draw.span_ms(500, 20_000)));
-        // Else it lasts until clients fall silent, so that only the retry timer can finish the deletion.
+        // Without a span, the fault lasts until the clients stop, so that only the retry timer can finish the deletion.
         let span = span.filter(|_| draw.chance(40));
         first = first.min(at);
         for member in (1..=members).map(MemberId).filter(|_| draw.chance(70)) {
@@ -499,7 +500,7 @@ pub(in crate::generate) fn refuse_deletions(
     scenario.steps.push(step(at, to_leader(grant)));
     scenario.steps.push(step(at + Duration::from_secs(1), to_leader(attach)));
     if members > 1 && draw.chance(25) {
-        // A member that still owes deletions misses so much of the log that it gets a snapshot.
+        // A member with pending deletions misses so much of the log that it gets a snapshot.
         let member = draw.member(scenario.members);
         let at = first + ttl + draw.span_ms(500, 4_000);
         lag_behind_compaction(draw, scenario, member, at, 710_000);

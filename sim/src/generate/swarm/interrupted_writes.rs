@@ -1,5 +1,5 @@
-//! Power cuts at the commit of one chosen write. Without a tap, only such a cut shows that a commit is not atomic,
-//! and faults at random times mostly hit grants.
+//! Power cuts at the commit of one chosen write. On a host without a tap, only such a cut reveals a commit that is not
+//! atomic, and faults at random times mostly hit grants.
 
 use std::time::Duration;
 

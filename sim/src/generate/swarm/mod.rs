@@ -75,7 +75,7 @@ fn draw_scenario(seed: u64, standalone: bool, dense_percent: u32) -> Script {
     scenario
 }
 
-/// A cluster without clients or faults.
+/// Draws the settings of a scenario, which has no clients or faults yet.
 pub(super) fn draw_settings(
     seed: u64,
     members: u8,
@@ -99,7 +99,7 @@ pub(super) fn draw_settings(
         forwards: members > 1 && stream("forwards").chance(20),
         members,
         duration: fault_phase + rest,
-        // redb costs as much as everything else together.
+        // Few seeds use redb, which costs as much as everything else together.
         store: if members <= 3 && stream("store").chance(20) {
             PartName::REDB
         } else {
@@ -127,7 +127,7 @@ pub(super) fn draw_settings(
 fn shrink_herds(scenario: &mut Script) {
     for herd in &mut scenario.herds {
         if herd.leases > 800 {
-            // Just past the default chunk and batch size.
+            // Keep the group just above the default chunk and batch size.
             herd.leases = 1_000 + herd.leases % 100;
             herd.ttl = lessor::Ttl::from_secs(15);
             herd.renew_every = None;
@@ -184,7 +184,7 @@ fn add_faults(scenario: &mut Script, fault_phase: Duration, may_rotate: bool) {
     }
     let mut promotions = stream("promotions");
     if promotions.chance(10) {
-        // So that renews wait for their checkpoint resets, which a promotion must not disturb.
+        // A short interval makes renews wait for their checkpoint resets, which a promotion must not disturb.
         scenario.config.all.checkpoint_interval = Duration::from_secs(1);
         faults::promotions(&mut promotions, &limits, steps);
     }
@@ -233,7 +233,7 @@ fn fit_store(scenario: &mut Script) {
     }
 }
 
-/// Whether a step tests what redb does with its file. Without any, the journal shows as much for less.
+/// Whether a step tests what redb does with its file. Without such a step, the cheaper journal store finds as much.
 fn is_disk_fault(step: &ScriptStep) -> bool {
     use FaultKind::{Abort, Crash, FailSync, FullDisk, OpenAgain, PutBack, Restore, Rot};
     let kinds = [Abort, Crash, FailSync, FullDisk, OpenAgain, PutBack, Restore, Rot];
@@ -312,7 +312,7 @@ fn clocks(draw: &mut Draw, members: u8) -> Clocks {
     let bound_ppm = u32::from(bound_ppm);
     let mut clock = |number: u8| MemberClock {
         member: MemberId(u64::from(number)),
-        // Up to a month or a century, since some clocks count from 1970.
+        // The offset is up to a month, or up to a century, since some clocks count from 1970.
         offset: Duration::from_secs(u64::from(draw.below(30 * 86_400)))
             * draw.weighted(&[(9, 1), (1, 1_200)]),
         drift_ppm: draw.rate(bound_ppm),

@@ -19,7 +19,7 @@ pub(super) fn on_local_log(draw: &mut Draw, scenario: Script) -> Script {
     };
     let demotions = steps.iter().filter(is_demotion).map(|step| step.at);
     let mut promotions: Vec<_> = demotions.map(|at| at + draw.span_ms(1, 5_000)).collect();
-    // While the log is short, its terms could exceed its indices unless it prevents that.
+    // While the local log is short, its terms could exceed its indices unless the log prevents that.
     if draw.chance(30) {
         let mut at = draw.span_ms(10, 5_000);
         for _ in 0..2 + draw.below(4) {

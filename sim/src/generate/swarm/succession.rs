@@ -1,6 +1,6 @@
-//! Leader rotation: no faults but elections, for so long that an unrenewed lease outlives its bound
-//! if each new leader extends it. Random scenarios rarely do that. It takes many terms, each
-//! shorter than the lease's remaining time and longer than the bound's margin.
+//! Leader rotation: elections are the only faults, and they go on for so long that an unrenewed lease would outlive its
+//! bound if each new leader extended it. Random scenarios rarely show that, because it takes many terms, each shorter
+//! than the lease's remaining time and longer than the bound's margin.
 
 use std::time::Duration;
 

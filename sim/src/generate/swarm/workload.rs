@@ -12,14 +12,14 @@ use crate::generate::draw::Draw;
 use crate::generate::{step, to_leader};
 use crate::scenario::{Configs, Fault, Herd, Instruction, Script, ScriptStep, Span, Then};
 
-/// Single requests, on few leases and items so that they conflict.
+/// Draws single requests, on so few leases and items that they conflict.
 pub(in crate::generate) fn single_requests(
     draw: &mut Draw,
     members: u8,
     until: Duration,
 ) -> Vec<ScriptStep> {
     let count = draw.weighted(&[(2, 0_u32), (4, 30), (3, 80), (1, 200)]);
-    // Each member applies each write.
+    // Larger clusters get fewer requests, because each member applies each write.
     let count = count * 3 / u32::from(members).max(3);
     let hostile = draw.chance(25);
     let plain = [7, 8, 9, 10, 11, 12];
@@ -100,7 +100,7 @@ pub(in crate::generate) fn single_requests(
     steps
 }
 
-/// Grants for which the member picks the ID.
+/// Draws grants for which the member picks the ID.
 pub(in crate::generate) fn without_ids(draw: &mut Draw, until: Duration) -> Vec<ScriptStep> {
     let count = draw.weighted(&[(6, 0_u32), (3, 5), (1, 40)]);
     let grant = |draw: &mut Draw| {
@@ -113,7 +113,7 @@ pub(in crate::generate) fn without_ids(draw: &mut Draw, until: Duration) -> Vec<
     (0..count).map(|_| grant(draw)).collect()
 }
 
-/// Host commands on the leases and items of [`single_requests`]. Each has a unique payload.
+/// Adds host commands on the leases and items of [`single_requests`]. Each payload is unique or empty.
 pub(in crate::generate) fn host_commands(draw: &mut Draw, until: Duration, scenario: &mut Script) {
     let count = draw.weighted(&[(7, 0_u32), (2, 10), (1, 60)]);
     let is_emptied = count > 0 && draw.chance(40);
@@ -186,7 +186,7 @@ pub(in crate::generate) fn ties(draw: &mut Draw, until: Duration) -> Vec<ScriptS
     steps
 }
 
-/// Renews just before a process is paused, whose responses clients then rely on.
+/// Adds renews just before a process is paused. Clients rely on their responses during the pause.
 pub(in crate::generate) fn before_pauses(draw: &mut Draw, scenario: &mut Script) {
     let pauses = |step: &ScriptStep| matches!(step.action, Instruction::Fault(Fault::Pause { .. }));
     let pauses: Vec<_> = scenario.steps.iter().filter(|step| pauses(step)).collect();
@@ -209,8 +209,8 @@ pub(in crate::generate) fn before_pauses(draw: &mut Draw, scenario: &mut Script)
     scenario.steps.extend(renews);
 }
 
-/// Requests that a starved engine handles late: renews just before the deadline, and renews behind
-/// a revoke that is itself behind a command of many chunks.
+/// Adds requests that a starved engine handles late: renews just before the deadline, and renews queued behind a revoke
+/// that is itself queued behind a command of many chunks.
 pub(in crate::generate) fn in_starvation(draw: &mut Draw, scenario: &mut Script) {
     let starves = |step: &ScriptStep| match &step.action {
         Instruction::Fault(Fault::Starve { span: Some(Span(span)), .. }) => Some((step.at, *span)),
@@ -338,7 +338,7 @@ pub(in crate::generate) fn moves(draw: &mut Draw, until: Duration) -> Vec<Script
     steps
 }
 
-/// A lease grows past the 32 items from which the core keeps them in a tree, loses some, and ends.
+/// A lease grows past 32 items, the size at which the core moves them into a tree. It then loses some, and ends.
 pub(in crate::generate) fn large_lease(draw: &mut Draw, until: Duration) -> Vec<ScriptStep> {
     if !draw.chance(6) {
         return Vec::new();
@@ -412,7 +412,7 @@ pub(in crate::generate) fn watched(draw: &mut Draw, scenario: &mut Script, until
 /// Gives timeouts to some client groups and single requests.
 pub(in crate::generate) fn timeouts(draw: &mut Draw, scenario: &mut Script) {
     for herd in &mut scenario.herds {
-        // Shorter than a round trip of the log, or unlimited.
+        // The timeout ranges from less than a round trip of the log to practically unlimited.
         let own = [
             (6, None),
             (1, Some(Duration::from_millis(100))),
@@ -547,10 +547,10 @@ pub(in crate::generate) fn limit_renews(scenario: &mut Script, renews: u32) {
 /// The items of single requests.
 const ITEMS: [&str; 4] = ["a", "b", "c", "d"];
 
-/// Each guard is two tasks.
+/// The largest client group that gets keep-alive guards. Each guard costs two tasks.
 const MAX_GUARDS: u32 = 200;
 
-/// From 250 ms to years, or the maximum TTL.
+/// Draws a TTL from 250 ms to years, or the maximum TTL.
 fn ttl(draw: &mut Draw) -> Ttl {
     match draw.below(20) {
         0 => Ttl::MAX,
