@@ -1,18 +1,18 @@
 //! A way in which a simulated server imitates etcd.
 
-/// The step `imitate` switches it on.
+/// A behaviour of etcd, which the step `imitate` switches on.
 #[derive(Clone, Copy)]
 pub struct Behaviour {
-    /// Its name in scenarios.
+    /// The behaviour's name in scenarios.
     pub name: &'static str,
-    /// When seeds have it.
+    /// Which seeds have the behaviour, and when.
     pub occurrence: Occurrence,
 }
 
 /// When seeds have a [`Behaviour`].
 #[derive(Clone, Copy)]
 pub enum Occurrence {
-    /// etcd never behaves otherwise.
+    /// In every seed, because etcd never behaves otherwise.
     Always,
     /// In three of four seeds, for the whole run.
     Often,

@@ -6,7 +6,7 @@ use super::{PartName, Script};
 pub(crate) enum Need {
     /// More than one member.
     Peers,
-    /// A log that can refill a store. A standalone member has its only copy.
+    /// A log that can refill a store. A standalone member's store is the only copy of its data.
     Replication,
     ModelledLog,
     Raft,
@@ -22,19 +22,19 @@ pub(crate) enum Need {
     LogDisk,
     /// A host that deletes keys of its own through a range deleter.
     HostKeys,
-    /// Such keys, or those of host commands.
+    /// Data of the host's own: the keys of `HostKeys`, or those of host commands.
     HostData,
     HostCommands,
     /// The built-in clients of locks, elections and watches.
     Recipes,
     /// The driver's handle. Only the run shows whether a custom host has one.
     Handle,
-    /// Fewer than about one in ten reaches it.
+    /// Many seeds, because fewer than about one seed in ten reaches the fault, property or mark.
     ManySeeds,
 }
 
 impl Script {
-    /// Whether a run of this scenario can have all of these.
+    /// Whether a run of this scenario can meet all of these needs.
     pub(crate) fn offers(&self, needs: &[Need]) -> bool {
         needs.iter().all(|need| match need {
             Need::Peers => self.members > 1,

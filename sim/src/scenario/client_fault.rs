@@ -12,7 +12,8 @@ use super::Span;
 pub(crate) struct ClientFault {
     pub(crate) action: ClientAction,
     pub(crate) lasts: Span,
-    /// By default the first client that reaches the window, or without a window the holder.
+    /// The client that the fault hits. By default it is the first to reach the window or, without a window, the client
+    /// that acquired last.
     pub(crate) client: Option<String>,
     pub(crate) on: Option<ClientWindow>,
     /// Only windows of the request, RPC or resource call with this name count.
@@ -22,12 +23,12 @@ pub(crate) struct ClientFault {
     /// How many windows to skip. After an idle period, the next would always be the first of a
     /// burst.
     pub(crate) skip: Option<u32>,
-    /// The member that `cut-off` separates it from; by default all.
+    /// The member from which `cut-off` separates the client; by default all members.
     pub(crate) from: Option<MemberId>,
 }
 
 impl ClientFault {
-    /// One that waits for no window.
+    /// Creates a fault that waits for no window.
     pub(crate) fn new(action: ClientAction, lasts: Span, client: Option<String>) -> Self {
         Self { action, lasts, client, on: None, call: None, holder: None, skip: None, from: None }
     }
@@ -44,31 +45,31 @@ pub(crate) enum ClientAction {
     Kill,
     /// Partitions the client from the members, but not from the resource.
     CutOff,
-    /// Delays its next request or resource call in flight, or in the window `Response` that response.
+    /// Delays the client's next request or resource call in flight. In the window `Response`, delays that response.
     Delay,
-    /// Cuts it off, and holds its next resource call until just after the first one of its successor.
+    /// Cuts the client off, and holds its next resource call until just after its successor's first call.
     Overtake,
     /// Holds up the next task that wakes, while the process's other tasks run.
     Stall,
-    /// Asks the process to stop, and kills it when the fault ends. It restarts either way.
+    /// Asks the process to stop, and kills it when the fault ends. The process restarts either way.
     Stop,
-    /// Cuts it off from the members and the other clients, and breaks its watches and streams.
+    /// Cuts the client off from the members and the other clients, and breaks its watches and streams.
     Disconnect,
-    /// Its open connections to other machines carry nothing more, and neither end is told. New ones work.
+    /// The client's open connections to other machines go silent, and neither end is notified. New connections work.
     HalfOpen,
-    /// The servers refuse its grants, attaches and claims, as at a full quota.
+    /// The servers reject the client's grants, attaches and claims, as if its quota were exhausted.
     Quota,
-    /// Holds the bytes between it and the other clients.
+    /// Holds back the bytes between the client and the other clients.
     Partition,
-    /// Its fallible calls fail before they reach the resource.
+    /// The client's fallible calls fail before they reach the resource.
     FailCalls,
-    /// Its fallible calls apply, and then fail.
+    /// The client's fallible calls take effect, and then return an error.
     LoseResponses,
-    /// Its fallible calls never return.
+    /// The client's fallible calls never return.
     HangCalls,
-    /// Its wall clock is ahead by the fault's duration.
+    /// The client's wall clock is ahead by the fault's duration.
     ClockForward,
-    /// Its wall clock is behind by the fault's duration.
+    /// The client's wall clock is behind by the fault's duration.
     ClockBack,
 }
 
@@ -76,27 +77,27 @@ pub(crate) enum ClientAction {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum ClientWindow {
-    /// It got a lock, won an election or claimed an item.
+    /// The client got a lock, won an election or claimed an item.
     Acquire,
-    /// It found its lease or lock valid.
+    /// The client found its lease or lock valid.
     Check,
-    /// It is about to call the resource.
+    /// The client is about to call the resource.
     Call,
-    /// It sends a renew.
+    /// The client sends a renew.
     Renew,
-    /// It sends any other request.
+    /// The client sends any other request.
     Request,
-    /// A response or a watch's event is in flight to it.
+    /// A response or a watch event is in flight to the client.
     Response,
-    /// One of its tasks is about to continue from an `await`.
+    /// One of the client's tasks is about to continue from an `await`.
     Await,
-    /// It is about to make a fallible call of the resource.
+    /// The client is about to make a fallible call to the resource.
     TryCall,
-    /// It read its wall clock.
+    /// The client read its wall clock.
     Clock,
-    /// It wrote to its storage.
+    /// The client wrote to its storage.
     Write,
-    /// It sends bytes to another client.
+    /// The client sends bytes to another client.
     Send,
 }
 

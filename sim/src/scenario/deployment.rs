@@ -23,11 +23,11 @@ pub(crate) struct Settings {
     pub(crate) linger: bool,
     pub(crate) max_log_bytes: u64,
     pub(crate) keep: u64,
-    /// The heartbeats in an election timeout of 1 s. They are most of what an idle member costs.
+    /// The number of heartbeats in an election timeout of 1 s. Heartbeats are most of the cost of an idle member.
     pub(crate) election_ticks: u32,
-    /// Uses a custom `Transport`, which duplicates and reorders messages as the trait allows.
+    /// Whether Raft uses a custom `Transport`, which duplicates and reorders messages as the trait allows.
     pub(crate) datagrams: bool,
-    /// This member sends and reads only what protocol 4 has. It implies `datagrams`.
+    /// A member that sends and reads only the messages of protocol 4. Setting it implies `datagrams`.
     pub(crate) legacy: Option<MemberId>,
     pub(crate) knobs: knobs::Values,
 }
@@ -67,7 +67,7 @@ impl TryFrom<u32> for ElectionTicks {
 }
 
 impl Settings {
-    /// Files without these keys rely on this rule, so it must not change.
+    /// Fills in the absent keys from the seed. Files that omit keys rely on this rule, so it must not change.
     pub(crate) fn new(seed: u64, keys: Keys) -> Self {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         random.set_stream(7);
@@ -78,7 +78,7 @@ impl Settings {
             defers_commits: keys.defers_commits.unwrap_or(seed % 3 == 1),
             registers_addresses: keys.registers_addresses.unwrap_or(seed.is_multiple_of(2)),
             linger: keys.linger.unwrap_or(false),
-            // So low that small runs split messages, fill windows and need snapshots.
+            // These limits are so low that small runs split messages, fill windows and need snapshots.
             keep: keys.keep.unwrap_or(20 + random.next_u64() % 200),
             max_log_bytes: keys.max_log_bytes.unwrap_or((256 << 10) << (random.next_u64() % 8)),
             election_ticks: keys.election_ticks.map_or(ELECTION_TICKS, |ticks| ticks.0),
@@ -106,7 +106,7 @@ impl Settings {
         Ok(())
     }
 
-    /// All that make a difference on the scenario's store and log.
+    /// Returns the keys of all settings that have an effect with the scenario's store and log.
     pub(crate) fn keys(&self, scenario: &Script) -> Keys {
         let is_raft = scenario.log_name == PartName::RAFT;
         Keys {
@@ -127,5 +127,5 @@ impl Settings {
     }
 }
 
-/// As in production.
+/// The default number of heartbeats in an election timeout, as in production.
 const ELECTION_TICKS: u32 = 10;

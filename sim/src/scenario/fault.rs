@@ -93,7 +93,7 @@ pub enum Fault {
         loss: Loss,
         count: u32,
     },
-    /// The member's next proposals are duplicated, as if its host retried them.
+    /// The member's next `count` appends and `ReadIndex` responses are duplicated.
     Repeat { member: MemberId, count: u32 },
     /// Each commit on the member's disk takes longer.
     SlowDisk {
@@ -206,7 +206,7 @@ pub enum Fault {
     /// The operator removes the member from the cluster and stops it permanently.
     Leave {
         member: MemberId,
-        /// Whether it loses its disk ten seconds before, and returns with an empty one. Peers must ignore it.
+        /// Whether the member loses its disk ten seconds earlier, and returns with an empty one. Peers must ignore it.
         #[serde(default, skip_serializing_if = "is_default")]
         loses_disk: bool,
         /// Whether the new disk instead holds a copy from before the store was last opened. Has no
@@ -476,10 +476,10 @@ pub enum CrashWhen {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Then {
-    /// It resumes reading.
+    /// The subscriber resumes reading.
     #[default]
     Read,
-    /// It is dropped.
+    /// The subscriber is dropped.
     Leave,
 }
 

@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 use super::part::PartName;
 use super::span::Span;
 
-/// `inject = { fault = "NAME", member = 1, for = "5s", … }`. Only a testbed can check the name and the parameters.
+/// An `inject` step: `inject = { fault = "NAME", member = 1, for = "5s", … }`. Only a testbed can check the name and
+/// the parameters.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub(crate) struct Injection {
     pub(crate) fault: PartName,
@@ -20,7 +21,8 @@ pub(crate) struct Injection {
 }
 
 impl Injection {
-    /// Candidates for shrinking: without a parameter or a list element, or for half as long. Some may be invalid.
+    /// Returns candidates for shrinking: each lacks a parameter or a list element, or lasts half as long. Some may be
+    /// invalid.
     pub(crate) fn simpler(&self) -> Vec<Self> {
         let mut simpler = Vec::new();
         for (name, value) in &self.parameters {

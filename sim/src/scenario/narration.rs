@@ -5,7 +5,7 @@ use super::trigger::{RoleFilter, TriggerSpec};
 use super::{Need, PartName, Script, Span, write};
 
 impl Script {
-    /// The opening lines.
+    /// Returns the opening lines of the trace, which describe the settings and the triggers.
     pub(crate) fn summary(&self) -> Vec<String> {
         let Self { members, log_name, store, host, deployment, .. } = self;
         let traits = [
@@ -68,7 +68,7 @@ fn burst(spec: &TriggerSpec) -> String {
 }
 
 impl Operation {
-    /// The kind and the text of its line. `None` if only its effects have lines.
+    /// Returns the kind and the text of the operation's trace line, or `None` if only its effects are traced.
     pub(crate) fn narrate(&self) -> Option<(&'static str, String)> {
         let (kind, words) = match &self.what {
             Activity::Client(workload) => ("client", client(workload)?),

@@ -15,9 +15,9 @@ use super::{Instruction, Need, Span, unknown_member};
 
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Operation {
-    /// Only some [have one](Activity::has_member).
+    /// The member that the operation targets. Only some activities [have one](Activity::has_member).
     pub(crate) member: MemberId,
-    /// How long a lasting one does; by default until the faults end.
+    /// The duration of a lasting operation; by default it lasts until the faults end.
     pub(crate) span: Option<Span>,
     pub(crate) what: Activity,
 }
@@ -30,7 +30,7 @@ pub(crate) enum Activity {
     Fault(Disruption),
 }
 
-/// What clients do. It impairs nothing.
+/// What clients do. A workload impairs nothing.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize, IntoStaticStr, VariantNames)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 #[strum(serialize_all = "kebab-case")]
@@ -77,7 +77,7 @@ pub(crate) enum Disruption {
     Trigger(TriggerSpec),
 }
 
-/// What owes no service while a fault lasts. All but the last are of the step's member.
+/// The part that need not work while a fault lasts. All but `Cluster` belong to the step's member.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Impaired {
     Process,
@@ -92,10 +92,10 @@ pub(crate) enum Impaired {
 #[serde(deny_unknown_fields)]
 pub(crate) struct Rebuild {
     pub(crate) from_backup: bool,
-    /// Only checks the store that the procedure gives, and leaves the cluster running.
+    /// Whether to only check the store that the procedure produces, and leave the cluster running.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) dry_run: bool,
-    /// First checks that `leave_group` rejects a copy with this edit.
+    /// If set, the step first checks that `leave_group` rejects a copy with this edit.
     pub(crate) edit_log: Option<LogEdit>,
 }
 
@@ -143,7 +143,8 @@ impl DisruptionKind {
             Self::FullSpool | Self::ThrottleDisk => Some(Impaired::Disk),
             Self::Throttle => Some(Impaired::Bandwidth),
             Self::Reset => Some(Impaired::Links),
-            // The cluster must serve through the first two. The others act through primitive faults.
+            // The cluster must stay available under `Client` and `Descriptors`. The others act through primitive
+            // faults.
             Self::Client | Self::Descriptors | Self::EditStore | Self::Flap | Self::Trigger => None,
         }
     }
@@ -158,7 +159,7 @@ impl Activity {
         Instruction::Operation(Operation { member, span, what: self })
     }
 
-    /// For one without a member.
+    /// Returns the instruction for an activity that takes no member and no span.
     pub(crate) fn once(self) -> Instruction {
         self.at(MemberId(1), None)
     }
@@ -187,7 +188,7 @@ impl Activity {
         }
     }
 
-    /// The client that it names.
+    /// Returns the client that the activity names, if any.
     pub(crate) fn client(&self) -> Option<&String> {
         match self {
             Self::Client(Workload::Recipe(Recipe { client, .. }))
@@ -224,7 +225,7 @@ impl Activity {
         }
     }
 
-    /// Why it is invalid in a cluster of this size.
+    /// Returns why the activity is invalid in a cluster of this size, if it is.
     pub(crate) fn mistake(&self, members: u8) -> Option<String> {
         // Each peer has three connections, and may be replacing them.
         let least = 8 * usize::from(members);
@@ -261,7 +262,8 @@ pub(crate) struct Fields {
 }
 
 impl Operation {
-    /// `None` if no operation has this name. A `member` that it does not take is ignored, since `inject` needs one.
+    /// Parses an operation, or returns `None` if none has this name. A `member` that the operation does not take is
+    /// ignored, since an `inject` step always has one.
     pub(crate) fn read(name: &str, fields: Fields) -> Option<Result<Self, toml::de::Error>> {
         let Fields { member, span, parameters } = fields;
         let variant =

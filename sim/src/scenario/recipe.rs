@@ -15,7 +15,7 @@ pub(crate) const CLIENTS: [&str; 3] = ["app-1", "app-2", "app-3"];
 #[serde(deny_unknown_fields)]
 pub(crate) struct Recipe {
     pub(crate) op: Op,
-    /// By default the first.
+    /// The built-in client that runs the operation; by default the first.
     pub(crate) client: Option<String>,
     /// The name of the lock or election, or the watched key or prefix.
     pub(crate) name: Option<String>,
@@ -27,14 +27,14 @@ pub(crate) struct Recipe {
     pub(crate) ttl: Option<Span>,
     /// Cancels the call after this time.
     pub(crate) cancel: Option<Span>,
-    /// Cancels the call after this many wake-ups of it and its background tasks.
+    /// Cancels the call once it and its background tasks have woken this many times.
     pub(crate) cancel_at: Option<u16>,
     /// How long to hold, observe or watch, at most until the faults end.
     pub(crate) hold: Option<Span>,
     pub(crate) release: Option<Release>,
     /// Cancels and repeats each `recv` after this time, which doubles until an event arrives.
     pub(crate) interrupt: Option<Span>,
-    /// A candidate observes its election, and leads until it has read and observed itself.
+    /// Whether a candidate observes its election, and leads until it has both read and observed itself as the leader.
     pub(crate) observe: Option<bool>,
 }
 
@@ -49,10 +49,10 @@ pub(crate) enum Op {
     Observe,
     Watch,
     WatchPrefix,
-    /// Opens a session, and drops the one before.
+    /// Opens a session, and drops the previous one.
     Open,
     Close,
-    /// Detaches the tickets of the client's session, as a foreign caller could.
+    /// Detaches the tickets of the client's session, as another caller could.
     Evict,
     /// Stops the client's handle. The process exits once all its calls have returned.
     Stop,
@@ -62,10 +62,10 @@ pub(crate) enum Op {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Release {
-    /// `unlock` or `resign`.
+    /// Calls `unlock` or `resign`.
     #[default]
     Unlock,
-    /// The same, cancelled after its first poll.
+    /// Calls `unlock` or `resign`, and cancels the call after its first poll.
     Cancel,
     Drop,
     /// Closes the session, and waits for `lost`.

@@ -12,7 +12,7 @@ use super::{
     Injection, NetworkSettings, PartName, ScenarioError, Upkeep, check, error, read, write,
 };
 
-/// The fields are those of [`Scenario`](super::Scenario), which documents them.
+/// A scenario in its internal form. The fields are those of [`Scenario`](super::Scenario), which documents them.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Script {
     pub(crate) name: String,
@@ -40,11 +40,11 @@ pub(crate) struct Script {
     pub(crate) expects: Vec<Expect>,
 }
 
-/// Equality ignores the line.
+/// An instruction and its time. Equality ignores the line.
 #[derive(Clone, Debug)]
 pub(crate) struct ScriptStep {
     pub(crate) at: Duration,
-    /// 0 for a generated step.
+    /// The line in the file, or 0 for a generated step.
     pub(crate) line: usize,
     pub(crate) action: Instruction,
 }
@@ -53,7 +53,7 @@ pub(crate) struct ScriptStep {
 pub(crate) enum Instruction {
     Request {
         request: Request,
-        /// By default the leader.
+        /// The member to send the request to; by default the leader.
         member: Option<MemberId>,
         client: Option<String>,
         expected: Option<AnswerKind>,
@@ -85,12 +85,13 @@ impl Script {
         Self::from_toml(path, text.map_err(|error| error::not_utf8(path, &bytes, error))?)
     }
 
-    /// `label` stands for the file in errors, and its stem is the name.
+    /// Parses a scenario. `label` names the file in errors, and its stem becomes the scenario's name.
     pub(crate) fn from_toml(label: impl AsRef<Path>, text: &str) -> Result<Self, ScenarioError> {
         check::parse(label.as_ref(), text)
     }
 
-    /// Whether its file loads as the same scenario, apart from name, story and settings that have no effect.
+    /// Whether the scenario's TOML parses to the same scenario, apart from name, story and settings that have no
+    /// effect.
     pub(crate) fn round_trips(&self) -> bool {
         let name = self.name.clone();
         let story = self.story.clone();
@@ -99,7 +100,7 @@ impl Script {
             .is_ok_and(|loaded| Self { name, story, deployment, ..loaded } == *self)
     }
 
-    /// Whether its only primitive faults are elections.
+    /// Whether the scenario's only primitive faults are elections.
     pub(crate) fn is_calm(&self) -> bool {
         let mut faults = self.steps.iter().filter_map(|step| step.action.fault());
         faults.all(|fault| matches!(fault, Fault::Elect { .. }))
@@ -132,8 +133,8 @@ impl Script {
             && [PartName::REDB, PartName::REDB_KEYS, PartName::APPLICATION].contains(&self.store)
     }
 
-    /// Whether its log behaves as the library behind a `Bridge` must. The local log begins no term with an entry, and the
-    /// transport of `lessor-raft` spools snapshots that bypass the log's interface.
+    /// Whether the scenario's log behaves as a library behind a `Bridge` must. The local log does not begin a term with
+    /// an entry, and the transport of `lessor-raft` spools snapshots that bypass the log's interface.
     pub(crate) fn can_be_bridged(&self) -> bool {
         self.log_name == PartName::MODELLED
             || self.log_name == PartName::RAFT && !self.offers(&[super::Need::Streams])
@@ -167,7 +168,7 @@ impl Script {
         (1..=self.members.into()).map(MemberId).filter(move |member| !joins(member))
     }
 
-    /// Drops the faults that are impossible on this log.
+    /// Moves the scenario to this log, and drops the faults that are impossible there.
     pub(crate) fn on_log(mut self, name: PartName) -> Self {
         if name != PartName::MODELLED {
             self.steps
@@ -188,7 +189,8 @@ impl Script {
 }
 
 impl ScriptStep {
-    /// Whether it adds a member. Such a step affects the run from its start: that member is no founder.
+    /// Whether the step adds a member. Such a step affects the run from its start, because that member is then not an
+    /// initial member.
     pub(crate) fn is_join(&self) -> bool {
         matches!(self.action, Instruction::Fault(Fault::Join { .. }))
     }
@@ -239,7 +241,7 @@ impl Instruction {
         matches!(self, Self::Request { request: Request::Host(_), .. })
     }
 
-    /// Whether it is valid in a cluster of this size.
+    /// Whether the instruction is valid in a cluster of this size.
     pub(crate) fn fits(&self, members: u8) -> bool {
         self.fault().is_none_or(|fault| fault.mistake(members).is_none())
     }
@@ -253,7 +255,7 @@ impl Instruction {
         }
     }
 
-    /// Maps the members that it names into a cluster of this size.
+    /// Maps the members that the instruction names into a cluster of this size.
     pub(crate) fn fold_members(&mut self, members: u64) {
         for member in self.members_mut() {
             *member = MemberId((member.0 - 1) % members + 1);

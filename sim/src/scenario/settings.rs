@@ -138,8 +138,8 @@ pub struct MemberClock {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Ending {
     pub at: Duration,
-    /// The majority that heals. The other members keep their faults, and are partitioned from it.
-    /// Empty means all.
+    /// The majority that heals; empty means all members. The other members keep their faults, and are partitioned from
+    /// the majority.
     pub core: Vec<MemberId>,
 }
 

@@ -100,7 +100,7 @@ impl<'de> Deserialize<'de> for Signed {
     }
 }
 
-/// Any unit may have decimals, but the result must be whole milliseconds.
+/// Parses a duration. Any unit may have decimals, but the result must be whole milliseconds.
 pub(super) fn parse(text: &str) -> Option<Duration> {
     let unit = text.find(|c: char| !c.is_ascii_digit() && c != '.')?;
     let (number, unit) = text.split_at(unit);

@@ -18,7 +18,7 @@ use super::{Fault, Injection};
 
 pub(super) struct Step {
     pub(super) at: Spanned<Span>,
-    /// Validation later requires exactly one.
+    /// The step's actions, each with its location. Validation later requires exactly one.
     pub(super) actions: Vec<(Action, Range<usize>)>,
 }
 

@@ -10,7 +10,7 @@ use super::{Fault, Span};
 #[serde(deny_unknown_fields)]
 pub(crate) struct TriggerSpec {
     pub(crate) on: Window,
-    /// Fires at whichever member has this role, which then takes the place of the step's member in `faults`.
+    /// If set, the trigger fires at any member with this role, which then replaces the step's member in `faults`.
     pub(crate) role: Option<RoleFilter>,
     pub(crate) hold: Option<Span>,
     /// Whether the modelled log delivers the member's next entries as a snapshot.
@@ -24,7 +24,7 @@ pub(crate) struct TriggerSpec {
     pub(crate) faults: Vec<Fault>,
     /// The delay between the burst and a restart.
     pub(crate) restart_after: Option<Span>,
-    /// How often it fires; by default once.
+    /// How many times the trigger fires; by default once.
     pub(crate) times: Option<u32>,
 }
 
@@ -60,7 +60,7 @@ pub(crate) enum Window {
     SnapshotSend,
     /// A Raft member receives part of a snapshot.
     SnapshotReceive,
-    /// A Raft member applies an entry of the log's own within a term, such as a membership change.
+    /// A Raft member applies one of the log's internal entries in mid-term, such as a membership change.
     Reconfiguration,
 }
 
@@ -83,7 +83,7 @@ impl Window {
 pub(crate) enum RoleFilter {
     Any,
     Primary,
-    /// Elected and not yet promoted.
+    /// A leader that is elected but not yet promoted.
     Leader,
     Follower,
 }

@@ -80,7 +80,7 @@ impl Checker {
         all: &file::Config,
         members: &[file::Member],
     ) -> Result<Configs, Diagnostic> {
-        // Nothing observable depends on the key, but a simulation must not use system randomness.
+        // Nothing observable depends on the hash key, but a simulation must not use system randomness.
         let all = config(all, &Config::default().with_hash_key(0));
         let mut own = BTreeMap::new();
         for file::Member { number, config: file } in members {
@@ -169,8 +169,8 @@ impl Checker {
         Ok(Ending { at, core })
     }
 
-    /// Validates a client group, whose lease IDs must be free. The used ranges map each group's
-    /// first ID to its last ID and name.
+    /// Validates a client group, whose lease IDs must be free. `taken` maps the first ID of each earlier group to its
+    /// last ID and name.
     pub(super) fn herd(
         &self,
         herd: file::Herd,
