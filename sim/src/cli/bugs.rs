@@ -81,7 +81,8 @@ fn run_banks(tool: &Tool, args: &BugsArgs, target: Target) -> Result<u8, (String
     Ok(code)
 }
 
-/// The gate, which has a baseline, accepts a miss that the baseline has too.
+/// Checks that a bug was detected. With a baseline (`--gate`), checks for a regression instead, so a miss is accepted
+/// if the baseline has it too.
 fn judge(
     bank: &Bank,
     bug: &Bug,
@@ -121,7 +122,7 @@ fn merge<'a>(
     (bugs, merged)
 }
 
-/// What detected a bug, and how often: the most frequent properties, then kinds of tests.
+/// Lists what detected a bug, and how often: the three most frequent properties, then the kinds of failing tests.
 fn found_by(figures: &Figures) -> Vec<String> {
     let mut by: Vec<_> = figures.by.iter().collect();
     by.sort_by_key(|(_, count)| std::cmp::Reverse(**count));

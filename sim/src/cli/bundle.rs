@@ -38,7 +38,7 @@ pub(super) struct About {
     verdict: String,
     findings: Vec<String>,
     version: String,
-    /// `debug` with assertions, otherwise `release`. Older bundles lack it.
+    /// The kind of build: `debug` with debug assertions, otherwise `release`. Empty if the bundle omits the field.
     #[serde(default)]
     build: String,
     /// The commit that was built, with `-dirty` if the tree had changes. Absent if the sources have
@@ -149,7 +149,7 @@ fn pack(scenario: &str, report: &Report, events: &str, about: &About) -> Result<
     Ok(bytes.into_inner())
 }
 
-/// Whether this names a bundle: by its extension or, as `--output` takes any name, by the ZIP signature.
+/// Whether the path names a bundle, judging by its extension or by the ZIP signature, since `--output` takes any name.
 pub(super) fn is_one(path: &Path) -> bool {
     let has_signature = || {
         let mut start = [0; 4];
@@ -199,8 +199,8 @@ fn commit() -> Option<String> {
     Some(String::from_utf8(output.stdout).ok()?.trim().to_owned())
 }
 
-/// Whether none of a program's sources has changed since it was built. Cargo lists them beside it, in the form
-/// of a makefile.
+/// Whether none of a program's sources has changed since it was built. `sources` is the text of the dep-info file that
+/// Cargo writes beside the program, in makefile syntax.
 fn is_of(program: &Path, sources: &str) -> bool {
     let changed = |path: &str| fs::metadata(path).and_then(|file| file.modified()).ok();
     let built = program.to_str().and_then(changed);
@@ -214,7 +214,7 @@ fn is_of(program: &Path, sources: &str) -> bool {
 const SCHEMA: &str = "lessor-sim/bundle@1";
 const ABOUT: &str = "about.json";
 const SCENARIO: &str = "scenario.toml";
-/// Far above the size of any scenario.
+/// The limit on the bytes read from one archive entry, far above the size of any scenario.
 const MAX_BYTES: u64 = 16 << 20;
 
 pub(crate) const BUNDLE_HELP: &str = "\

@@ -180,7 +180,7 @@ fn log(count: u64) -> u64 {
     u64::from(u64::BITS - count.leading_zeros())
 }
 
-/// A path relative to the page.
+/// Returns `path` relative to the page's directory, or as an absolute path if `page` is absolute or contains `..`.
 fn from(page: &Path, path: &Path) -> PathBuf {
     let directory = page.parent().unwrap_or(Path::new(""));
     if page.is_absolute() || directory.components().any(|of| matches!(of, Component::ParentDir)) {

@@ -112,7 +112,7 @@ pub(crate) fn run(tool: &Tool, args: &DeterminismArgs) -> u8 {
     verdict.code()
 }
 
-/// The seeds and the progress.
+/// The state that all comparisons share.
 struct Work {
     plan: Plan,
     progress: Progress,
@@ -164,8 +164,8 @@ impl Work {
     }
 }
 
-/// The first event at which another process diverges from this one. Compares all events if both
-/// support `--all`.
+/// Describes the first event at which another process diverges from this one. Compares all events if the other program
+/// supports `--all`, and otherwise only the shown ones.
 fn first_divergence(
     testbed: &Testbed,
     program: &Path,
@@ -187,7 +187,7 @@ fn first_divergence(
     let all = elsewhere(testbed, program, seed, &[more, &["--all"]].concat());
     let (here, there) = match all {
         Ok(all) => (here(&Options { focus, ..Options::default() }), all.trace),
-        // An older build without `--all`.
+        // The other program may be a build that lacks `--all`.
         Err(_) => (here(&Options::default()), shown.trace.clone()),
     };
     first_difference(&here, &there).map_or_else(

@@ -40,7 +40,7 @@ pub(crate) fn run(tool: &Tool, args: &DiffArgs) -> u8 {
         print(&format!("the same: hash {} over {} events\n", first.hash(), first.events()));
         return 0;
     }
-    // They may diverge in events that are only counted or hashed, long before any shown line.
+    // The runs may diverge in events that are only counted or hashed, long before any shown line.
     let here = all(&tool.testbed, &one);
     let there = all(&tool.testbed, &other);
     let mut text = String::new();

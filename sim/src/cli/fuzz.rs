@@ -322,7 +322,7 @@ fn summary(tool: &Tool, tally: &Tally) -> String {
     text + &basis_line(tool, tally) + &verdict_line(tally)
 }
 
-/// What the verdict rests on, in one line.
+/// Says in one line how many properties were checked, and from which sources.
 fn basis_line(tool: &Tool, tally: &Tally) -> String {
     let current = || tally.judged.iter().filter(|(id, _)| successor(id).is_none());
     let checked = current().filter(|(_, count)| **count > 0).map(|(id, _)| id.as_str());
@@ -340,7 +340,7 @@ fn basis_line(tool: &Tool, tally: &Tally) -> String {
     line + "\n"
 }
 
-/// Check counts, fault counters, coverage and speed.
+/// Formats the check counts, fault counters, coverage and speed.
 fn statistics(tally: &Tally) -> String {
     let mut text = String::new();
     let judged: Vec<_> = tally.judged.iter().map(|(id, count)| format!("{id} {count}")).collect();
@@ -447,7 +447,7 @@ pub(super) fn verdict_line(tally: &Tally) -> String {
 /// `bugs` recognises a hung campaign by this text.
 pub(super) const HANGS_AT: &str = "hangs at";
 const SEEDS: u64 = 200;
-/// More checked properties than this are only counted.
+/// The summary lists the IDs of the checked properties only if there are at most this many.
 const MOST_LISTED: usize = 16;
 /// The number of marks shown.
 const RAREST: usize = 10;

@@ -20,7 +20,7 @@ pub(crate) fn shard(text: &str) -> Result<(u64, u64), String> {
     }
 }
 
-/// The nearest directory `scenarios`, here or above.
+/// The nearest directory named `scenarios`, in the current directory or one of its parents.
 pub(crate) fn default_directory() -> Option<PathBuf> {
     let here = std::env::current_dir().unwrap_or_default();
     let directory = here
@@ -30,8 +30,8 @@ pub(crate) fn default_directory() -> Option<PathBuf> {
     Some(directory.strip_prefix(&here).map(Path::to_path_buf).unwrap_or(directory))
 }
 
-/// The scenario files among and below these paths, in order; by default those of the directory
-/// `scenarios` here or above.
+/// Returns the scenario files at or below these paths, in order. Without paths, searches the nearest `scenarios`
+/// directory.
 pub(crate) fn find(paths: &[PathBuf]) -> Result<Vec<PathBuf>, u8> {
     let roots = match (paths, default_directory()) {
         ([], Some(directory)) => vec![directory],
@@ -147,7 +147,7 @@ pub(crate) fn as_seed(what: &Path) -> Option<u64> {
     seed(what.to_str()?).ok()
 }
 
-/// Whether the user may have meant a seed by this.
+/// Whether the text looks like a mistyped seed.
 fn is_like_a_seed(text: &str) -> bool {
     let of_number = |c: char| c.is_ascii_hexdigit() || "xX_^+-*,' ".contains(c);
     text.starts_with(|c: char| c.is_ascii_digit() || c == '+' || c == '-')

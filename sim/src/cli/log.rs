@@ -48,7 +48,7 @@ impl FormatTime for VirtualTime {
     fn format_time(&self, to: &mut Writer<'_>) -> fmt::Result {
         let passed = madsim::time::TimeHandle::try_current().map(|time| time.elapsed());
         let passed = passed.unwrap_or(Duration::ZERO);
-        // Members are the first nodes, in the order of their numbers.
+        // Members are madsim's first nodes, in order, so the node ID is the member's number.
         let member = madsim::plugin::node();
         write!(to, "{:>6}.{:03}  member {member}", passed.as_secs(), passed.subsec_millis())
     }

@@ -42,7 +42,7 @@ pub(crate) fn run(tool: &Tool, args: &MergeArgs) -> u8 {
     }
 }
 
-/// The tool on the log that the campaign ran on, so that traces and reproduce commands match its seeds.
+/// Returns a tool that uses the campaign's `--log`, so that traces and reproduce commands match the campaign's seeds.
 fn on_log_of(tool: &Tool, tally: &Tally) -> Tool {
     let given = || tool.testbed.clone();
     let others = tool.testbed.log_names().into_iter().filter_map(|log| given().with_log(&log).ok());

@@ -116,7 +116,7 @@ pub(crate) struct Tool {
 /// How users invoke this program, for suggested commands.
 struct Called {
     command: String,
-    /// The arguments that follow a seed.
+    /// The arguments that must follow a seed to select the same scenario, such as `--log raft`.
     arguments: Vec<String>,
 }
 

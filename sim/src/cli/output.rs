@@ -34,7 +34,7 @@ pub(crate) fn print(text: &str) {
 
 /// Writes an error message to standard error.
 pub(crate) fn print_error(text: &str) {
-    // Nowhere left to report to.
+    // If standard error fails, there is nowhere left to report that.
     let _ = writeln!(anstream::stderr(), "lessor-sim: {text}");
 }
 
@@ -148,7 +148,7 @@ impl Target {
 impl Drop for Target {
     fn drop(&mut self) {
         if let Self::File { path, unused: true, .. } = self {
-            // It may be gone already.
+            // The file may be gone already.
             let _ = fs::remove_file(path);
         }
     }
@@ -156,7 +156,7 @@ impl Drop for Target {
 
 /// Replaces a file's contents.
 fn replace(file: &mut File, text: &str) -> io::Result<()> {
-    // A device has no length.
+    // Only a regular file can be truncated, not a device.
     if file.metadata()?.is_file() {
         file.set_len(0)?;
     }
@@ -169,13 +169,14 @@ pub(crate) fn to_paste(does: &str, command: &str) -> String {
     format!("  # {does}\n  {command}\n")
 }
 
-/// The commands that follow a failure. `what` and `kept` are quoted already.
+/// The commands to suggest after a failure. The caller has shell-quoted `what` and `kept`.
 pub(crate) fn next_steps(tool: &Tool, what: &str, kept: &str) -> String {
     to_paste("shrink it", &format!("{} shrink {what}", tool.called.command))
         + &steps_after_shrink(tool, what, kept)
 }
 
-/// As [`next_steps`]. `kept` is the scenario in an untracked file, so that every bisected commit has it.
+/// Like [`next_steps`], without the shrink command. `kept` is the scenario in an untracked file, so that it exists at
+/// every bisected commit.
 pub(crate) fn steps_after_shrink(tool: &Tool, what: &str, kept: &str) -> String {
     let command = &tool.called.command;
     let why = to_paste("find the deciding event", &format!("{command} why {what}"));
@@ -194,11 +195,11 @@ pub(crate) fn steps_after_shrink(tool: &Tool, what: &str, kept: &str) -> String 
         .concat()
 }
 
-/// `diff` has found a difference.
+/// The exit code when `diff` finds a difference.
 pub(crate) const DIFFERENT: u8 = 1;
 pub(crate) const BAD_INPUT: u8 = 2;
 pub(crate) const NOTHING_RAN: u8 = 4;
-/// A known bug is found much less often than before, or not at all.
+/// The exit code when a known bug is found much less often than in the baseline, or not at all.
 pub(crate) const REGRESSED: u8 = 6;
 pub(crate) const CANNOT_CHECK: u8 = 125;
 pub(crate) const INTERRUPTED: u8 = 130;

@@ -22,7 +22,7 @@ fn is_shown(text: &str) -> bool {
     let pager = named.as_deref().unwrap_or(LESS);
     let spawned = Command::new("sh").args(["-c", pager]).stdin(Stdio::piped()).spawn();
     let Ok(mut pager) = spawned else { return false };
-    // Ctrl-C is for the pager, which would lose its terminal if this process ended first.
+    // Ignore Ctrl-C and leave it to the pager, which would lose its terminal if this process ended first.
     let _ = ctrlc::set_handler(|| {});
     if let Some(mut input) = pager.stdin.take() {
         let plain = AutoStream::choice(&io::stdout()) == ColorChoice::Never;
@@ -34,5 +34,5 @@ fn is_shown(text: &str) -> bool {
     pager.wait().is_ok_and(|status| !matches!(status.code(), Some(126 | 127)))
 }
 
-/// The flags keep colours, and exit at once if the text fits on the screen.
+/// The default pager command. Its flags make `less` keep colours, and exit at once if the text fits on the screen.
 const LESS: &str = "command -v less >/dev/null || exit 127; exec less -FRX";

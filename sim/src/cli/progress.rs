@@ -19,7 +19,7 @@ use super::output::print_error;
 pub(crate) struct Progress {
     bar: ProgressBar,
     message: Arc<Mutex<String>>,
-    /// Dropping it ends the reporting thread.
+    /// Dropping this sender ends the reporting thread.
     over: Option<Sender<()>>,
     reporter: Option<JoinHandle<()>>,
 }

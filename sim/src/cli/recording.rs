@@ -16,7 +16,7 @@ use super::output::{BAD_INPUT, print_error};
 use super::progress::Progress;
 use super::replay::{ReplayArgs, Targets, check_members, closer, focus};
 
-/// Whether this names a recording: a directory, or a file of one.
+/// Whether the path names a recording: a directory, or a single `.rec` file.
 pub(super) fn is_one(path: &Path) -> bool {
     path.is_dir() || path.extension().is_some_and(|extension| extension == "rec")
 }
@@ -53,7 +53,7 @@ pub(super) fn run(args: &ReplayArgs) -> Result<u8, u8> {
     Ok(targets.write(args, &Replayed { path, report, differs: None, wall }, &summary, ""))
 }
 
-/// A recording has no seed, and a fixed end.
+/// Rejects the options that apply only to scenarios: a recording has no seed, and its end is fixed.
 fn reject_scenario_options(args: &ReplayArgs) -> Result<(), u8> {
     let given = [
         ("--seed", args.seed.is_some()),

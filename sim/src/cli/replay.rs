@@ -209,7 +209,7 @@ impl Targets {
         })
     }
 
-    /// The level of detail for the run with this report.
+    /// Selects the events to write for the run whose report is `first`. Returns `None` if no output needs events.
     pub(super) fn detail(
         &self,
         args: &ReplayArgs,
@@ -304,7 +304,7 @@ fn shown<'r>(args: &ReplayArgs, replayed: &'r Replayed) -> Vec<&'r Line> {
     lines.filter(|line| of_lease(line) && of_member(line) && has_text(line)).collect()
 }
 
-/// Maps the released names of line kinds, which `--kind` still accepts, to the printed ones.
+/// Maps the aliases that `--kind` accepts for compatibility to the kinds that the trace prints.
 fn resolve_kind(kind: &str) -> &str {
     match kind {
         "lessee" => "request",
@@ -314,7 +314,7 @@ fn resolve_kind(kind: &str) -> &str {
     }
 }
 
-/// The window of the lanes.
+/// The time range and width of the lanes.
 fn view(args: &ReplayArgs) -> View {
     let nanos = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
     View { columns: args.columns.into(), from: args.from.map(nanos), to: args.to.map(nanos) }

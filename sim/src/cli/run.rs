@@ -39,7 +39,8 @@ pub(crate) struct RunArgs {
     jobs: Option<u16>,
 }
 
-/// What runs without a command: as [`run`], but falls back to generated scenarios outside a checkout.
+/// The default command. It acts like [`run`], but falls back to generated scenarios if there is no `scenarios`
+/// directory.
 pub(crate) fn run_default(tool: &Tool, args: &RunArgs) -> u8 {
     if !args.paths.is_empty() || default_directory().is_some() {
         return run(tool, args);
@@ -233,7 +234,7 @@ fn summary(
 
 /// How many seeds are replayed when there are no scenario files.
 const DEFAULT_SEEDS: u64 = 12;
-/// Has a subdirectory for each failed scenario.
+/// The directory in which failed scenarios are saved, each in a subdirectory.
 const KEPT: &str = "target/sim/runs";
 
 /// A replay as JSON. Equal replays differ only in `wall_ms`.

@@ -45,8 +45,8 @@ pub(crate) fn run(tool: &Tool, args: &ShrinkArgs) -> u8 {
         Ok(scenario) => scenario,
         Err(code) => return code,
     };
-    // Open it first, so that no work is lost. Without `--output`, the name depends on the violated
-    // property.
+    // Open the output file first, so that a bad path wastes no work. Without `--output` that must wait, since the name
+    // depends on the violated property.
     let named = args.output.as_deref().map(|output| Target::open(Some(output))).transpose();
     let named = match named {
         Ok(named) => named,
@@ -75,7 +75,8 @@ pub(crate) fn run(tool: &Tool, args: &ShrinkArgs) -> u8 {
         Ok(target) => target,
         Err(code) => return code,
     };
-    // Otherwise another expectation that fails for lack of steps would count as the same failure.
+    // Keep only the unmet expectation. Otherwise another one that fails for lack of steps would count as the same
+    // failure.
     if let (None, Some(unmet)) = (first.report.violations.first(), first.report.unmet.first()) {
         let mut script = Script::from(&scenario);
         script.expect_only(unmet.line);

@@ -18,7 +18,7 @@ const DEFAULT_SEEDS: u64 = 2_000;
 
 /// A directory of patches, and how its bugs are looked for.
 pub(super) struct Bank {
-    /// Precedes the names of its bugs in a run of several banks, as `raft/` does.
+    /// The prefix of the bank's bug names in a run of several banks, such as `raft/`.
     pub(super) prefix: String,
     /// All bugs of the directory, by their numbers in the run. They are built together, so that another selection needs
     /// no new build.
@@ -33,7 +33,7 @@ pub(super) struct Bank {
     patches: PathBuf,
 }
 
-/// The banks of a run, and the workspace copy to inject their bugs into. The error has an exit code.
+/// Opens the banks of a run, and the workspace copy to inject their bugs into. The error is a message and an exit code.
 pub(super) fn open(
     args: &BugsArgs,
     log: &[String],
@@ -124,7 +124,8 @@ fn find_simulation(root: &Path, name: &str) -> Result<Simulation, String> {
 }
 
 impl Bank {
-    /// Whether only tests have failed, and none by a property that the bug's header names.
+    /// Whether a bank that runs only test simulations detected the bug, but by none of the properties in the bug's
+    /// header.
     pub(super) fn is_misjudged(&self, bug: &Bug, figures: &Figures) -> bool {
         let breaks = &bug.head.breaks;
         !self.simulations.contains(&Simulation::Campaign)
@@ -151,7 +152,8 @@ impl Bank {
     }
 }
 
-/// Writes the patches of up to `most` mutants, and for a random sample enough to replace those that do not build.
+/// Writes the patches of up to `most` mutants. A random sample gets twice as many, to replace mutants that do not
+/// build.
 fn write_mutants(
     workspace: &Path,
     directory: &Path,
@@ -192,7 +194,8 @@ fn write_mutants(
         .map_err(failed)
 }
 
-/// Matches a bug's number, or the beginning of its name, after the prefix of its bank. That prefix alone matches all.
+/// Whether `name` selects the bug: the bank's prefix, followed by the bug's number or the beginning of its name. The
+/// prefix alone selects all bugs of the bank.
 fn is_named(prefix: &str, bug: &Bug, name: &str) -> bool {
     let Some(name) = name.strip_prefix(prefix) else { return false };
     let number = bug.name.split('-').next().unwrap_or_default();
@@ -205,7 +208,7 @@ fn is_named(prefix: &str, bug: &Bug, name: &str) -> bool {
 /// The directory for the mutants' patches.
 const MUTANTS: &str = "target/sim/mutants";
 
-/// The files of flags, TLS and real I/O, which no simulation runs.
+/// The source files that handle flags, TLS and real I/O, which no simulation runs.
 const UNSIMULATED: [&str; 5] = [
     "lessor/src/{entropy,backend/redb/system,driver/open,driver/pinned,driver/suspend}.rs",
     "hosts/raft/src/{remote/listener,storage/files,transport/pem,transport/platform,transport/port,transport/tls}.rs",

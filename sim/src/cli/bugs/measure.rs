@@ -15,7 +15,7 @@ use super::workspace::Workspace;
 use crate::campaign::bank::{Bug, Figures};
 use crate::scenario::Script;
 
-/// Runs what the workspace copy holds.
+/// Runs one bank's simulations and tests in the workspace copy.
 pub(super) struct Runner<'a> {
     workspace: &'a Workspace,
     args: &'a BugsArgs,
@@ -76,7 +76,8 @@ impl<'a> Runner<'a> {
         Search { runner: self, args: self.args, bank: self.bank, without: &self.without, kept, bug }
     }
 
-    /// Runs a campaign, the shrinker and the tests. The campaign ends early once it matches `before`.
+    /// Runs a campaign, the shrinker and the tests with one bug active. The campaign ends early once it shows no
+    /// regression against the baseline figures in `before`.
     pub(super) fn measure(
         &mut self,
         programs: &Programs,
@@ -158,7 +159,7 @@ impl<'a> Runner<'a> {
             let log = LogFile(kept.join(format!("tests-{name}.txt")));
             let mut tests = self.command(&program);
             tests.args(filters.iter().flatten()).current_dir(self.workspace.tree.join(directory));
-            // Shrinking one case may take longer than all tests.
+            // Shrinking one proptest case may take longer than running all tests.
             tests.env("PROPTEST_MAX_SHRINK_ITERS", "0");
             let ended = within(tests, TEST_TIMEOUT, &log)?;
             let text = log.read()?;
@@ -200,5 +201,5 @@ fn kind_of(test: &str) -> &'static str {
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Allows for the shrinker's replays before and after its time limit.
+/// Extra time for the replays that the shrinker runs before and after its time-limited search.
 const SHRINK_GRACE: Duration = Duration::from_secs(120);

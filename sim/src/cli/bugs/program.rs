@@ -11,11 +11,11 @@ use process_wrap::std::{CommandWrap, ProcessGroup};
 use crate::cli::interrupt::Interrupt;
 use crate::cli::output::INTERRUPTED;
 
-/// The file that captures a program's output.
+/// The file that captures a program's standard output.
 pub(super) struct LogFile(pub(super) PathBuf);
 
 impl LogFile {
-    /// The file that captures its standard error.
+    /// The file that captures the program's standard error.
     pub(super) fn errors(&self) -> PathBuf {
         self.0.with_extension("err")
     }
@@ -39,7 +39,7 @@ pub(super) fn within(
     within_until(command, limit, log, || false)
 }
 
-/// Like [`within`], and also kills the program once its output is enough.
+/// Like [`within`], but also kills the program once `is_enough` returns true.
 pub(super) fn within_until(
     mut command: Command,
     limit: Duration,

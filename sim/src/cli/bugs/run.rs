@@ -51,7 +51,7 @@ impl<'a> Run<'a> {
         run
     }
 
-    /// Returns the figures of each bank. A search ends early once it matches the bank's baseline.
+    /// Returns the figures of each bank. A bug's search ends early once it shows no regression against the baseline.
     pub(super) fn measure(
         &mut self,
         baselines: &[Baseline],
@@ -103,7 +103,7 @@ impl<'a> Run<'a> {
                 }
                 Err(what) => self.reject(number, &what),
             }
-            // After each bug, so that an interrupted run keeps its results.
+            // Write the baseline after each bug, so that an interrupted run keeps its results.
             if args.bless {
                 bank.bless(&measured[position]).map_err(|what| (what, BAD_INPUT))?;
             }
@@ -111,7 +111,7 @@ impl<'a> Run<'a> {
         Ok(measured)
     }
 
-    /// Leaves out the bugs that do not compile, until the rest does.
+    /// Builds the combined bugs into one set of programs, and drops those that do not compile until the build succeeds.
     fn build_combined(&mut self) -> Result<Programs, String> {
         loop {
             let injected = self.workspace.inject_all(&self.schemata);
@@ -122,7 +122,7 @@ impl<'a> Run<'a> {
             }
             let unviable = self.workspace.unviable(&self.schemata);
             if unviable.is_empty() {
-                // No single bug is to blame.
+                // No error points at a single bug, so each bug gets a build of its own.
                 self.schemata = Schemata::default();
                 self.separate.append(&mut self.combined);
             }
@@ -144,7 +144,7 @@ impl<'a> Run<'a> {
     fn reject(&mut self, number: usize, what: &str) {
         if let Some(position) = self.selecting(number) {
             print_error(&format!("{}: {what}", self.banks[position].all[&number].path.display()));
-            // A sample has spares.
+            // A random sample has spare mutants, so losing one is not an error.
             self.is_stale |= self.args.sample.is_none();
         }
     }

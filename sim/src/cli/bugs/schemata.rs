@@ -8,7 +8,7 @@ use std::fmt::Write as _;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-/// Holds the number of the active bug.
+/// The environment variable that holds the number of the active bug.
 pub(super) const SWITCH: &str = "LESSOR_SIM_BUG";
 
 /// Source files with alternative function bodies.
@@ -24,12 +24,12 @@ pub(super) struct Edit {
 
 struct Source {
     parts: Vec<String>,
-    /// By part and bug number.
+    /// The patched function bodies, keyed by part index and bug number.
     variants: BTreeMap<(usize, usize), String>,
 }
 
 impl Schemata {
-    /// Adds a bug, unless it needs a build of its own.
+    /// Adds a bug. Returns false, and adds nothing, if the bug needs a build of its own.
     pub(super) fn add(&mut self, bug: usize, edits: &[Edit]) -> bool {
         let split: Vec<_> = edits
             .iter()
@@ -56,12 +56,12 @@ impl Schemata {
         }
     }
 
-    /// The text of a file, if a bug changes it.
+    /// Returns a file's text with all its alternative bodies, or `None` if no bug changes the file.
     pub(super) fn text(&self, path: &Path) -> Option<String> {
         Some(self.0.get(path)?.render().0)
     }
 
-    /// The bug whose code is at a byte offset of that text. The path may lack leading directories.
+    /// Returns the bug whose code is at a byte offset of the generated text. The path may lack leading directories.
     pub(super) fn bug_at(&self, path: &Path, offset: usize) -> Option<usize> {
         let (_, source) =
             self.0.iter().find(|(known, _)| known.ends_with(path) || path.ends_with(known))?;

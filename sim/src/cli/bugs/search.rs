@@ -25,9 +25,9 @@ pub(super) struct Search<'a> {
     pub(super) bank: &'a Bank,
     /// The trace hash of each seed in the control run.
     pub(super) without: &'a BTreeMap<u64, String>,
-    /// The directory for its output.
+    /// The directory for the search's output files.
     pub(super) kept: &'a Path,
-    /// `None` in the control run.
+    /// The active bug, or `None` in the control run.
     pub(super) bug: Option<&'a Bug>,
 }
 
@@ -38,11 +38,11 @@ pub(super) struct Found {
     pub(super) shortest: BTreeMap<String, u64>,
     /// The trace hash of each seed of the campaign.
     pub(super) hashes: BTreeMap<u64, String>,
-    /// A program has hung or crashed, and further seeds would do the same.
+    /// Whether a program has hung or crashed. That ends the search, since further seeds would do the same.
     is_over: bool,
 }
 
-/// What one simulation has used.
+/// The seeds and CPU time that one simulation has used.
 #[derive(Clone, Copy, Default)]
 struct Spent {
     seeds: u64,
@@ -50,7 +50,7 @@ struct Spent {
 }
 
 impl Search<'_> {
-    /// It ends early once it matches `before`.
+    /// Runs the simulations in batches of seeds. The search ends early once it shows no regression against `before`.
     pub(super) fn run(
         &self,
         programs: &Programs,
@@ -110,7 +110,7 @@ impl Search<'_> {
         (count > 0).then_some((turn, count))
     }
 
-    /// Returns how many seeds it has run.
+    /// Runs `fuzz` on these seeds, and returns how many were run.
     fn fuzz(&self, program: &Path, seeds: Range<u64>, found: &mut Found) -> Result<u64, String> {
         let json = self.kept.join("campaign.json");
         let count = seeds.end - seeds.start;
@@ -123,7 +123,7 @@ impl Search<'_> {
         let code = ended.ok_or_else(|| {
             format!("the campaign did not end within {} s", CAMPAIGN_TIMEOUT.as_secs())
         })?;
-        // Neither leaves results.
+        // A campaign that hangs or crashes writes no result file.
         if LogFile(log.errors()).read().is_ok_and(|text| text.contains(&format!(": {HANGS_AT} "))) {
             return Ok(found.end_with("hang", count));
         } else if code < 0 || code == PANICKED {
@@ -165,7 +165,7 @@ impl Search<'_> {
         Ok(())
     }
 
-    /// Returns how many seeds it has run: a test ends at the first that fails.
+    /// Runs a test on these seeds, and returns how many were run. A test stops at the first seed that fails.
     fn run_test(
         &self,
         program: &Path,
@@ -173,7 +173,7 @@ impl Search<'_> {
         seeds: Range<u64>,
         found: &mut Found,
     ) -> Result<u64, String> {
-        // Where it saves a failure, which the next batch must not replay.
+        // The test saves its failures here. A fresh directory keeps the next batch from replaying them.
         let package = tempfile::tempdir_in(self.kept)
             .map_err(|error| format!("{}: {error}", self.kept.display()))?;
         let mut command = self.runner.command(program);
@@ -185,7 +185,7 @@ impl Search<'_> {
         let log = LogFile(self.kept.join(format!("{}.txt", test.name)));
         let count = seeds.end - seeds.start;
         let timeout = SEED_TIMEOUT * u32::try_from(count).unwrap_or(u32::MAX) + HANG_TIMEOUT;
-        // The report of a failure would take three more runs.
+        // Kill the test at its first failing seed, since reporting the failure would take three more runs.
         let has_failed = || log.read().is_ok_and(|output| failing_seed(&output).is_some());
         let ended = within_until(command, timeout, &log, has_failed)?;
         let output = log.read()?;
@@ -211,7 +211,7 @@ impl Found {
         *self.figures.by.entry(by.to_owned()).or_default() += hits;
     }
 
-    /// Returns `seeds`.
+    /// Records a hang or a crash as one hit, and ends the search. Returns `seeds` unchanged.
     fn end_with(&mut self, by: &str, seeds: u64) -> u64 {
         self.add_hits(by, 1);
         self.is_over = true;
@@ -222,6 +222,6 @@ impl Found {
 /// The exit code of a Rust program whose main thread panics.
 const PANICKED: i32 = 101;
 const CAMPAIGN_TIMEOUT: Duration = Duration::from_secs(1_800);
-/// A test hangs if it takes this much longer than `SEED_TIMEOUT` for each seed.
+/// A test counts as hung if it exceeds its budget of `SEED_TIMEOUT` per seed by this much.
 const HANG_TIMEOUT: Duration = Duration::from_secs(30);
 const SEED_TIMEOUT: Duration = Duration::from_secs(10);

@@ -6,13 +6,13 @@ use serde::Deserialize;
 
 use crate::campaign::bank::Bug;
 
-/// The file beside a bank's patches. A bank without one runs `fuzz`.
+/// The name of the manifest file beside a bank's patches. A bank without one runs `fuzz`.
 pub(super) const MANIFEST: &str = "bank.json";
 
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Manifest {
-    /// The `--log` of its campaigns.
+    /// The `--log` argument of the bank's campaigns.
     pub(super) log: Option<String>,
     /// The test that runs in place of `fuzz`.
     pub(super) test: Option<Test>,
@@ -22,7 +22,7 @@ pub(super) struct Manifest {
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Simulation {
-    /// `fuzz`
+    /// A `fuzz` campaign.
     Campaign,
     Test(Test),
 }
@@ -31,7 +31,7 @@ pub(super) enum Simulation {
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Test {
-    /// Its name in `--simulation`.
+    /// The name by which `--simulation` selects the test.
     pub(super) name: String,
     pub(super) package: String,
     pub(super) target: String,
@@ -59,7 +59,7 @@ impl Simulation {
         if let Self::Test(test) = self { Some(test) } else { None }
     }
 
-    /// The shipped crates that it runs.
+    /// The shipped crates that this simulation runs.
     pub(super) fn packages(&self) -> &'static [&'static str] {
         let all = &["lessor", "lessor-raft", "lessor-etcd", "lessor-server"];
         if *self == Self::Campaign { &all[..2] } else { all }

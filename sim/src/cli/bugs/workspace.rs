@@ -12,9 +12,9 @@ use super::program::{LogFile, within};
 use super::schemata::{Edit, Schemata};
 use crate::campaign::bank::Bug;
 
-/// The copy, locked against other runs.
+/// A copy of the workspace, locked against other runs.
 pub(super) struct Workspace {
-    /// Holds the copy, its builds and all results.
+    /// The directory that holds the copy, its builds and all results.
     pub(super) directory: PathBuf,
     pub(super) tree: PathBuf,
     /// The original repository.
@@ -37,7 +37,8 @@ impl Workspace {
         self.apply(bug, &self.tree).map(drop)
     }
 
-    /// The files that a patch changes. This leaves the copy alone, so that cargo need not build it again.
+    /// Returns the files that a patch changes. The patch is applied in a scratch directory, so that cargo need not
+    /// rebuild the copy.
     pub(super) fn edits(&self, bug: &Bug) -> Result<Vec<Edit>, String> {
         let copy = || {
             let scratch = tempfile::tempdir_in(&self.directory)?;
@@ -62,7 +63,7 @@ impl Workspace {
     }
 
     fn apply(&self, bug: &Bug, tree: &Path) -> Result<Vec<Edit>, String> {
-        // Else a patch that only adds lines might be applied twice.
+        // Without this check, a patch that only adds lines might be applied twice.
         if self.git_apply(bug, tree, &["--reverse", "--check"])?.status.success() {
             let name = bug.path.strip_prefix(&self.root).unwrap_or(&bug.path).display();
             return Err(format!(
@@ -135,7 +136,7 @@ impl Workspace {
         apply.current_dir(tree).output().map_err(|error| format!("git: {error}"))
     }
 
-    /// Copies the files that git knows. Unchanged ones keep their timestamps, so cargo rebuilds little.
+    /// Copies the files that git does not ignore. Unchanged files keep their timestamps, so cargo rebuilds little.
     fn copy(&self, schemata: &Schemata) -> std::io::Result<()> {
         let mut list = Command::new("git");
         list.args(["ls-files", "-z", "--cached", "--others", "--exclude-standard"]);
@@ -163,8 +164,8 @@ impl Workspace {
     }
 }
 
-/// The root of the repository that contains a directory, to which patches are relative. Without
-/// one, the directory itself.
+/// Returns the root of the repository that contains `directory`, or `directory` itself outside a repository. The paths
+/// in patches are relative to this root.
 fn repository(directory: &Path) -> PathBuf {
     let mut git = Command::new("git");
     let git = git.args(["rev-parse", "--show-toplevel"]).current_dir(directory).output();
