@@ -16,11 +16,11 @@ use crate::judge;
 /// A bug of the bank.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Bug {
-    /// The stem of its file: a number and a name.
+    /// The stem of the bug's file name: a number and a name.
     pub name: String,
-    /// Its header.
+    /// The header of the bug's file.
     pub head: Head,
-    /// Its file.
+    /// The path of the bug's file.
     pub path: PathBuf,
     hunks: Vec<Hunk>,
 }
@@ -31,11 +31,11 @@ pub struct Bug {
 pub struct Head {
     /// What goes wrong, as a sentence.
     pub title: String,
-    /// The thread that reported it, or how it was found.
+    /// The discussion thread that reported the bug, or how it was found.
     pub origin: String,
-    /// The properties that it violates.
+    /// The properties that the bug violates.
     pub breaks: Vec<String>,
-    /// The functions and structures that it changes. If there are none, its position is not verified.
+    /// The functions and structs that the patch changes. If the list is empty, the patch's position is not verified.
     #[serde(default)]
     pub sites: Vec<String>,
 }
@@ -63,7 +63,7 @@ impl Bug {
         }
     }
 
-    /// Reads a bug that may break the properties of any simulation.
+    /// Reads a bug without validating its property IDs, which may belong to any simulation.
     pub(crate) fn read(path: &Path) -> Result<Self, String> {
         let text =
             std::fs::read_to_string(path).map_err(|error| format!("cannot read it: {error}"))?;
@@ -103,12 +103,12 @@ impl Bug {
         paths.iter().map(load).collect()
     }
 
-    /// The files that it changes.
+    /// The files that the patch changes.
     pub(crate) fn files(&self) -> BTreeSet<&Path> {
         self.hunks.iter().map(|hunk| &*hunk.file).collect()
     }
 
-    /// The test that its origin names, as in "the test `name`".
+    /// The regression test that the header's `origin` names, as in "the test `name`".
     pub(crate) fn regression_test(&self) -> Option<&str> {
         self.head.origin.split_once("the test `")?.1.split('`').next()
     }
@@ -228,7 +228,7 @@ impl Figures {
         self.hits > 0 || self.tests.as_ref().is_some_and(|tests| !tests.is_empty())
     }
 
-    /// The share of seeds that must find the bug from now on: a third of the lower bound.
+    /// The lowest detection rate that is not a regression against these figures: a third of the interval's lower bound.
     fn least(&self) -> f64 {
         self.interval().0 / 3.0
     }

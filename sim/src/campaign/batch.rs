@@ -1,4 +1,4 @@
-//! Replays many scenario files in parallel. It reads the wall clock, which never affects a trace.
+//! Replays many scenario files in parallel. The wall clock is read only for timing, and never affects a trace.
 #![expect(clippy::disallowed_methods, reason = "real time passes around the replays")]
 
 use std::path::{Path, PathBuf};

@@ -1,8 +1,8 @@
 //! A bounded model checker. It searches breadth first, so the first counterexample is a shortest
 //! one. Each member runs beside its specification, and checks its own invariants.
 //!
-//! Equal states are expanded once. Leases are symmetric until one is granted, and members until one
-//! leads, so the first member leads at the start.
+//! Equal states are expanded once. The search also uses symmetry: leases are interchangeable until they are granted,
+//! and so are members until one leads, so the first member leads at the start.
 
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -78,7 +78,7 @@ fn search(
         let is_last = length == steps;
         let mut tried = 0;
         let mut next = Vec::new();
-        // In chunks, to bound the memory of unprocessed results.
+        // Expand the level in chunks, to bound the memory of unprocessed results.
         for part in level.chunks(CHUNK) {
             let tries = pool::map(jobs, part, interrupted, |_, path: &Vec<GroupStep>| {
                 expand(&start, path, !is_last)

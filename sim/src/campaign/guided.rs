@@ -85,7 +85,7 @@ impl Corpus {
 fn change(scenario: &mut Script, other: &Script, draw: &mut impl FnMut(usize) -> usize) {
     let count = scenario.steps.len();
     match draw(6) {
-        // Close to another step, so that they interact.
+        // Move a step close to another one, so that they interact.
         0 | 1 if count > 1 => {
             let near = scenario.steps[draw(count)].at;
             let moved = draw(count);
@@ -119,7 +119,7 @@ fn change(scenario: &mut Script, other: &Script, draw: &mut impl FnMut(usize) ->
     }
 }
 
-/// A time within 20 ms of `at`.
+/// Returns `at`, or a time up to 20 ms before it.
 fn close_to(at: Duration, draw: &mut impl FnMut(usize) -> usize) -> Duration {
     let by = Duration::from_millis(u64::try_from(draw(21)).unwrap_or(0));
     if draw(2) == 0 { at.saturating_sub(by) } else { at }

@@ -46,7 +46,7 @@ fn work() -> Done {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(run_engines(directory.path()))?;
     runtime.block_on(cluster::run_member(directory.path()))?;
-    // Also drops its tasks, which own the recorder.
+    // Dropping the runtime also drops its tasks, which own the recorder.
     drop(runtime);
     let files = FlightRecorder::files(directory.path().join(FLIGHT))?;
     ensure(files.len() == 2, "two engines that were recorded leave another number of recordings")?;
@@ -158,7 +158,7 @@ fn ensure(holds: bool, otherwise: &str) -> Done {
 const FLIGHT: &str = "flight";
 const SHORT: Duration = Duration::from_millis(20);
 const LONG: Duration = Duration::from_secs(600);
-/// The test normally takes a fraction of a second.
+/// The timeout of the smoke test, which normally takes a fraction of a second.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 #[cfg(test)]

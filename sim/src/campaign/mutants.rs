@@ -32,7 +32,7 @@ pub fn patches(list: &str, most: usize) -> Result<Vec<(String, String)>, String>
     drawn.map(|(number, mutant)| mutant.patch(number, true)).collect()
 }
 
-/// Like [`patches`], but draws them at random, and numbers them in that order.
+/// Like [`patches`], but draws the mutants at random, and numbers them in the order drawn.
 pub(crate) fn sample(list: &str, most: usize, seed: u64) -> Result<Vec<(String, String)>, String> {
     let mut mutants = parse(list)?;
     let mut draw = Draw::stream(seed, "mutants");

@@ -120,23 +120,23 @@ pub(crate) fn generator(testbed: &Testbed) -> String {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Ended {
-    /// It ran out of seeds or time.
+    /// The campaign ran out of seeds or time, or its coverage stopped growing.
     #[default]
     Done,
     /// There were too many failures.
     Failures,
-    /// It was interrupted.
+    /// The campaign was interrupted.
     Interrupted,
 }
 
 /// Why the results of shards cannot be merged.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum MergeError {
-    /// They belong to different campaigns. The text says what differs.
+    /// The results belong to different campaigns. The text says what differs.
     OtherCampaign(String),
-    /// Both have this shard.
+    /// Both results include this shard.
     ShardTwice(u64),
-    /// Both have this seed.
+    /// Both results include this seed.
     SeedTwice(u64),
 }
 
@@ -173,9 +173,9 @@ pub struct Tally {
     pub campaign: CampaignId,
     /// The included shards, counted from 1. An unsharded campaign is shard 1 of 1.
     pub shards: Vec<u64>,
-    /// Why it ended; for several shards, the most severe reason.
+    /// Why the campaign ended; for several shards, the most severe reason.
     pub ended: Ended,
-    /// Each seed, in order.
+    /// The outcome of each seed, in order.
     pub seeds: Vec<Outcome>,
     /// How often each property was checked.
     pub judged: BTreeMap<String, u64>,
@@ -212,9 +212,8 @@ pub struct Tally {
     pub wall_ms: u64,
 }
 
-/// Runs a campaign until it runs out of seeds or time, has too many failures, or `interrupted` is
-/// set. Calls `begun` with each seed, and `done` with its outcome, its scenario and the number of
-/// failures so far.
+/// Runs a campaign until it runs out of seeds or time, has too many failures, or `interrupted` is set. Calls `begun`
+/// with each seed, and `done` with its outcome, its scenario and the number of distinct fingerprints so far.
 pub fn fuzz(
     plan: &Plan,
     interrupted: &AtomicBool,
@@ -278,8 +277,8 @@ pub fn fuzz(
     tally
 }
 
-/// Replays a seed, or the mutated scenario that replaces it. Also returns whether a second replay
-/// verified it, which for a seed runs in a fresh process.
+/// Replays a seed, or the mutated scenario that replaces it. Also returns whether a second replay ran to check
+/// determinism. Unless the scenario is mutated, that replay runs in a fresh process.
 fn run(plan: &Plan, seed: u64, changed: Option<Scenario>) -> (Outcome, Scenario, Report, bool) {
     let begin = Instant::now();
     let guided = changed.is_some();
@@ -410,7 +409,7 @@ impl Tally {
     ///
     /// # Errors
     ///
-    /// If they are not disjoint shards of one campaign. This tally is then unchanged.
+    /// If the two tallies are not disjoint shards of one campaign. This tally is then unchanged.
     pub fn merge(&mut self, other: Self) -> Result<(), MergeError> {
         if let Some(what) = self.campaign.difference(&other.campaign) {
             return Err(MergeError::OtherCampaign(what));
@@ -471,7 +470,7 @@ impl Tally {
         missing
     }
 
-    /// The scenario of one of its seeds.
+    /// Returns the scenario that the campaign ran for this seed.
     #[must_use]
     pub fn scenario(&self, testbed: &Testbed, seed: u64) -> Scenario {
         self.changed.get(&seed).cloned().unwrap_or_else(|| testbed.scenario(seed))

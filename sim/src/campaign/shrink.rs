@@ -102,7 +102,7 @@ struct Search<'a> {
     fails: Fails<'a>,
     progress: &'a dyn Fn(&Script),
     jobs: Option<u16>,
-    /// Set when the time is over.
+    /// Set when the time budget is spent or the search is interrupted.
     over: Arc<AtomicBool>,
     tried: u64,
     /// Whether candidates must load from a file. False for an input built in code that no file can express.
@@ -147,7 +147,8 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Tries the settings that a seed implies, since any others cost a [`Scenario`] a step.
+    /// Tries the deployment settings that a seed implies, since any other settings need an extra step in a
+    /// [`Scenario`].
     fn imply_settings(&mut self) {
         let parts = |it: &Settings| (it.custom_storage, it.defers_commits);
         let alike =
@@ -240,7 +241,7 @@ impl<'a> Search<'a> {
     fn each(&mut self, simpler: impl Fn(&Script) -> Vec<Script>) {
         let mut position = 0;
         while !self.is_over() {
-            // A change gives new candidates, but those before this position were rejected.
+            // An accepted change gives a new list of candidates. Skip the positions that were already rejected.
             let candidates = simpler(&self.best);
             match candidates.iter().skip(position).position(|candidate| self.accepts(candidate)) {
                 Some(rejected) => position += rejected,
@@ -257,7 +258,7 @@ impl<'a> Search<'a> {
     }
 }
 
-/// A `recipes` step replaced by the operations that it draws, which can then be removed one by one.
+/// Candidates that replace a `recipes` step by the operations that it draws, which can then be removed one by one.
 fn explicit_recipes(scenario: &Script) -> Vec<Script> {
     let drawn = scenario
         .steps
@@ -273,8 +274,8 @@ fn explicit_recipes(scenario: &Script) -> Vec<Script> {
     explicit.collect()
 }
 
-/// Without the built-in clients, or without all other clients. Their steps alternate in time, so
-/// removing halves is slow to separate them.
+/// Candidates without the built-in clients, without all other clients, or without client faults. The steps of these
+/// groups are interleaved in time, so removing halves is slow to separate them.
 fn one_workload(scenario: &Script) -> Vec<Script> {
     if !scenario.has_recipes() {
         return Vec::new();
@@ -301,7 +302,7 @@ fn is_client_fault(action: &Instruction) -> bool {
     )
 }
 
-/// Fewer client groups, with fewer clients that do less.
+/// Candidates with fewer client groups, or with fewer clients that do less.
 fn herds(scenario: &Script) -> Vec<Script> {
     let mut simpler = Vec::new();
     for position in 0..scenario.herds.len() {
@@ -315,7 +316,7 @@ fn herds(scenario: &Script) -> Vec<Script> {
                 simpler.push(candidate);
             }
         };
-        // Any of them may be the one that matters.
+        // Try several ranges, since any client may be the one that matters.
         let leases = scenario.herds[position].leases;
         let half = leases / 2;
         let quarter = leases / 4;
@@ -347,7 +348,7 @@ fn herds(scenario: &Script) -> Vec<Script> {
 fn part(herd: &Herd, from: u32, to: u32) -> Herd {
     let begin = |number: u32| {
         let at = herd.over * number / herd.leases;
-        // A file has whole milliseconds.
+        // A scenario file can only express whole milliseconds.
         Duration::from_millis(u64::try_from(at.as_millis()).unwrap_or(u64::MAX))
     };
     let first = herd.first_lease.get() + i64::from(from);
@@ -360,7 +361,7 @@ fn part(herd: &Herd, from: u32, to: u32) -> Herd {
     }
 }
 
-/// Fewer members. Steps that name a removed member are dropped, or name another.
+/// Candidates with fewer members. Steps that name a removed member are dropped, or redirected to a remaining one.
 fn members(scenario: &Script) -> Vec<Script> {
     let mut simpler = Vec::new();
     for members in (1..scenario.members).take(3) {
@@ -382,7 +383,7 @@ fn members(scenario: &Script) -> Vec<Script> {
     simpler
 }
 
-/// One step with a milder fault or a plainer request.
+/// Candidates in which one step has a milder fault or a simpler request.
 fn weaker(scenario: &Script, position: usize) -> Vec<Script> {
     let with = |action| {
         let mut candidate = scenario.clone();
@@ -463,7 +464,7 @@ fn weaker_than(action: &Instruction) -> Vec<Instruction> {
     }
 }
 
-/// A request with only one of its items. Any of the first few may be the one that matters.
+/// Variants of a request with only one of its items. Any of the first few items may be the one that matters.
 fn with_one_item(request: &Request) -> Vec<Request> {
     let with = |position: usize| {
         let mut fewer = request.clone();
@@ -530,7 +531,7 @@ fn half(span: Span) -> Span {
 
 const SECOND: Span = Span(Duration::from_secs(1));
 
-/// Default settings, and ordinary lease IDs.
+/// Candidates with default settings, or with ordinary lease IDs in place of extreme ones.
 fn settings(scenario: &Script) -> Vec<Script> {
     let default = Config::default().with_hash_key(scenario.config.all.hash_key);
     let mut simpler = Vec::new();
@@ -614,7 +615,7 @@ fn lease_of(request: &mut Request) -> Option<&mut LeaseId> {
     }
 }
 
-/// An earlier end, or an earlier start.
+/// Candidates that end or start earlier.
 fn shorter(scenario: &Script) -> Vec<Script> {
     let mut simpler = Vec::new();
     let last = scenario.steps.last().map_or(Duration::ZERO, |step| step.at);
@@ -654,7 +655,7 @@ fn truncated(scenario: &Script, duration: Duration) -> Script {
     candidate
 }
 
-/// One step with a shorter wait before it, at a whole second, or with a shorter pause.
+/// Candidates in which one step follows a shorter wait, starts at a whole second, or has a shorter pause.
 fn earlier(scenario: &Script, position: usize) -> Vec<Script> {
     let mut simpler = Vec::new();
     let round = |at: Duration| Duration::from_secs(at.as_secs());
@@ -712,8 +713,7 @@ fn sooner(scenario: &Script) -> Option<Script> {
     Some(sooner)
 }
 
-/// The number of seeds per candidate. With only one, the search gets stuck at several times the
-/// size.
+/// The number of seeds tried per candidate. With only one, the search gets stuck at a scenario several times as large.
 const SEEDS: u64 = 16;
 
 #[cfg(test)]

@@ -22,7 +22,7 @@ pub struct Moment {
     pub at: Duration,
     /// The number of futures tried.
     pub futures: u32,
-    /// The number that fail in the same way.
+    /// The number of futures that fail in the same way as the original run.
     pub failed: u32,
 }
 
@@ -47,8 +47,8 @@ const REFINEMENTS: u32 = 3;
 /// How long a future runs past the time of the failure, unless the failure was found at the end.
 const BEHIND: Duration = Duration::from_secs(10);
 
-/// Measures a run that fails with the fingerprint `goal`, at points up to the first violation.
-/// Returns the points that were measured before any interruption, in order of time.
+/// Measures how many futures fail like the run in `first`, at points up to its first violation. Returns the points that
+/// were measured before any interruption, in order of time.
 pub fn why(
     testbed: &Testbed,
     scenario: &Scenario,
@@ -118,7 +118,7 @@ pub fn why(
 pub fn steepest(moments: &[Moment]) -> Option<(Moment, Moment)> {
     let pairs = moments.windows(2).map(|pair| (pair[0], pair[1]));
     let rises = pairs.filter(|(before, after)| after.share() > before.share());
-    // On a tie, the earliest.
+    // On a tie, pick the earliest rise.
     rises.rev().max_by_key(|(before, after)| after.share() - before.share())
 }
 
@@ -145,19 +145,19 @@ fn moments(scenario: &Script, until: Duration) -> Vec<Duration> {
     moments.extend((1..=few).map(|number| until * number / (few + 1)));
     let all: Vec<_> = moments.into_iter().collect();
     let every = all.len().div_ceil(MOMENTS).max(1);
-    // The last ones are nearest to the failure.
+    // Always keep the last point, which is nearest to the failure.
     let skip = (all.len() - 1) % every;
     all.into_iter().skip(skip).step_by(every).collect()
 }
 
-/// The same scenario up to `at`, followed by another seed's steps. Dense futures would fail for
-/// reasons of their own.
+/// The same scenario up to `at`, followed by the steps of another seed's sparse scenario. A future with dense faults
+/// would fail for unrelated reasons.
 fn future(scenario: &Script, at: Duration, seed: u64) -> Script {
     let mut future = scenario.clone();
     future.may_miss = true;
     let expects =
         |step: &ScriptStep| matches!(step.action, Instruction::Request { expected: Some(_), .. });
-    // Dropping a join would change the founders, and with them the past.
+    // Dropping a join would change the founding members, and so the run before `at`.
     future.steps.retain(|step| step.at <= at || expects(step) || step.is_join());
     future.herds.retain(|herd| herd.start <= at);
     let drawn = generate_sparse(seed).steps.into_iter().filter(|step| step.at > at);

@@ -73,7 +73,7 @@ pub(super) struct Group {
     harness: harness::Group<Tampered>,
     links: Vec<Link>,
     stalled: Stalled,
-    /// How many leases a grant has named. The others are interchangeable.
+    /// The number of leases that grants have named so far. The other leases are interchangeable.
     leases_named: u8,
     leases: u8,
 }
@@ -116,8 +116,8 @@ impl Subject for Tampered {
     }
 }
 
-/// All timers fire within a few seconds, the retry interval exceeds a TTL, and two leases hit the
-/// rate limit.
+/// The model's settings: all timers fire within a few seconds, the retry interval exceeds a TTL, and two leases are
+/// enough to hit the rate limit.
 fn config() -> Config {
     Config::default()
         .with_min_ttl(SECOND)
@@ -330,7 +330,7 @@ impl Group {
         Ok(())
     }
 
-    /// Equal for states that no further step can distinguish.
+    /// Returns a hash that is equal for states that no further step can distinguish.
     pub(super) fn hash(&self) -> u64 {
         let Self { now, harness, links, stalled, leases_named, .. } = self;
         let mut hash = Hash(0).of(&(now, &harness.log, links, stalled, leases_named));

@@ -60,7 +60,7 @@ pub(super) async fn run_member(directory: &Path) -> Done {
     has_lease(&restored, lease).await
 }
 
-/// Returns the member and its address.
+/// Opens a member on a free port, and returns its handle and address. Returns `None` without loopback sockets.
 async fn open_on_free_port(store: &Path) -> Result<Option<(Handle, String)>, Failure> {
     for _ in 0..10 {
         let Ok(address) = TcpListener::bind(ANY_PORT).and_then(|free| free.local_addr()) else {
