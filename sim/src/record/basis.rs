@@ -1,4 +1,4 @@
-//! What a verdict rests on.
+//! The sources of information on which a verdict is based.
 
 use std::fmt;
 
@@ -11,7 +11,7 @@ pub(crate) struct Basis {
 }
 
 impl Basis {
-    /// Tells each source by properties that any run with it checks.
+    /// Infers which sources were available. Each is recognised by properties that are checked whenever it is available.
     pub(crate) fn new(is_hidden: impl Fn(&str) -> bool) -> Self {
         let shows = |ids: &[&str]| ids.iter().any(|id| !is_hidden(id));
         Self { log: shows(&["S5"]), stores: shows(&["S4b"]), tap: shows(&["S6b", "SPEC", "S21"]) }

@@ -32,7 +32,7 @@ macro_rules! marks {
         /// All marks, with their names and descriptions.
         pub const MARKS: [(Mark, &str, &str); [$($name),*].len()] = [$((Mark::$mark, $name, $what),)*];
 
-        /// What each of them needs.
+        /// The requirements of each mark, in the order of `MARKS`.
         pub(crate) const MARK_NEEDS: [&[Need]; MARKS.len()] = [$(&[$($(Need::$need),*)?],)*];
     };
 }
@@ -158,7 +158,7 @@ pub struct Coverage {
 /// A live keep-alive guard.
 #[derive(Clone, Copy, Debug)]
 struct Guard {
-    /// The member to which it sends renews.
+    /// The member to which the guard sends renews.
     member: Option<MemberId>,
     /// The end of that member's current or last stalled commit.
     stalled: Option<Duration>,
@@ -469,7 +469,7 @@ impl Coverage {
         }
     }
 
-    /// Handles an input, before the member does.
+    /// Counts the marks that an input reaches, before the member handles it.
     fn before(
         &mut self,
         now: Duration,

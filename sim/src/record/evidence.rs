@@ -10,7 +10,7 @@ use super::report::Report;
 use super::trace::{Line, Run, runs};
 use crate::judge::Violation;
 
-/// The text of [`select`], with each line after `indent`.
+/// Formats the lines that [`select`] returns, each prefixed with `indent`.
 pub(crate) fn evidence(report: &Report, events: &str, indent: &str) -> String {
     select(report, events).iter().map(|run| format!("{indent}{run}\n")).collect()
 }
@@ -86,7 +86,7 @@ impl<'a> Subject<'a> {
                 }
                 "disk" | "locks" => false,
                 "write" => take(Topic::Writes, 6) | (is_involved && take(Topic::InvolvedCalls, 16)),
-                // The lines of the kind `write` say what these do.
+                // The lines of the kind `write` already say what these host commands do.
                 _ if is_of_clients && has_writes && line.words.contains("host command") => false,
                 "input" | "output" | "recv" if is_of_clients => false,
                 "client" if is_keep_alive(line) => may_matter && take(Topic::KeepAlives(actor), 1),
@@ -114,7 +114,7 @@ impl<'a> Subject<'a> {
         shown
     }
 
-    /// The first steps of clients after each of the last faults, which show what it did to them.
+    /// The positions of the clients' first steps after each of the last faults, which show how the fault affected them.
     fn after_faults(&self, runs: &[Run<'_>]) -> Vec<usize> {
         let lines =
             || runs.iter().map(|run| run.line).enumerate().filter(|(_, it)| it.at <= self.at);
@@ -157,7 +157,7 @@ fn is_noise(line: &Line) -> bool {
         || line.words.ends_with(": address gossip")
 }
 
-/// A lost connection, a failed call or process, and a lost lease.
+/// The text that marks a lost connection, a failed call or process, or a lost lease.
 const CLIENT_ERRORS: [&str; 3] = [": breaks", ": fail", ": TTL 0"];
 
 /// Whether the line shows a renew that is sent or succeeds, in lessor's or etcd's terms.

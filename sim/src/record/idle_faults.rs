@@ -1,13 +1,14 @@
-//! Faults without effect. A saved failure with new ones may pass although its bug is back.
+//! Faults that had no effect. If a saved failure has more of them than when it was saved, it may pass although its bug
+//! is back.
 
 use serde::{Deserialize, Serialize};
 
 use super::report::Report;
 
-/// Begins the comment in which a scenario lists the faults that its failure does not need to take effect.
+/// The prefix of the scenario comment that lists the faults known to have no effect, which the failure does not need.
 const KNOWN: &str = "Known to have no effect: ";
 
-/// Each entry counts one kind of fault, as in ``1 of 2 `crash` ``.
+/// The faults that had no effect in a run. Each entry counts one kind of fault, as in ``1 of 2 `crash` ``.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct IdleFaults(Vec<String>);
 
@@ -21,14 +22,14 @@ impl IdleFaults {
         })))
     }
 
-    /// Records them in the story of a failure that is about to be saved.
+    /// Lists these faults in the story of a scenario that is about to be saved.
     pub(crate) fn add_to(&self, story: &mut String) {
         if !self.0.is_empty() {
             *story += &format!("\n{KNOWN}{}", self.0.join(", "));
         }
     }
 
-    /// A warning of those that a scenario's comments do not list.
+    /// Returns a warning about the faults that the scenario's comments do not list, if there are any.
     pub(crate) fn warning(&self, comments: &str) -> Option<String> {
         let lists = comments.lines().filter_map(|line| line.split_once(KNOWN));
         let known = Vec::from_iter(lists.flat_map(|(_, list)| list.split(',').map(str::trim)));

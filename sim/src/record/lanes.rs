@@ -227,7 +227,7 @@ impl<'e> Drawing<'e> {
         roles
     }
 
-    /// The leases that get a lane: that of the violation, then those that clients request.
+    /// The leases that get a lane: the lease of the violation, then the leases that clients' requests name.
     fn leases(&self) -> Vec<Value> {
         let violation = self.events.iter().filter(|event| event["k"] == "judge");
         let requests =

@@ -324,7 +324,7 @@ impl Recorder {
     ) {
         self.trace.absorb(at, member, "input", input);
         if let MemberInput::Request { request: Request::Promote | Request::Demote, .. } = input {
-            // It affects every lease, so each lease's view shows it.
+            // A promotion or demotion affects every lease, so show it whichever lease is in focus.
             let primary = member.is_some_and(|(member, _)| oracle.is_primary(member));
             let already = if primary { "it is primary" } else { "it is not primary" };
             let leases = self.focus.leases.clone();
@@ -398,7 +398,7 @@ impl Recorder {
                 return;
             }
         }
-        // Of a long transaction, show only the changes in focus.
+        // For a long transaction, show only the changes in focus.
         let leases = || transaction.changes.iter().filter_map(text::lease_of_change).collect();
         self.record_in_focus(at, member, "commit", leases, |focus| {
             let concerns = |change: &&Change| {

@@ -60,11 +60,11 @@ pub struct Report {
 /// An unmet expectation.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Unmet {
-    /// Its line in the scenario file.
+    /// The expectation's line in the scenario file.
     pub line: usize,
-    /// The virtual time at which it was checked.
+    /// The virtual time at which the expectation was checked.
     pub at: Duration,
-    /// The lease that it concerns.
+    /// The lease that the expectation concerns.
     pub lease: Option<LeaseId>,
     /// A message with the actual result and the line.
     pub words: String,
@@ -73,9 +73,9 @@ pub struct Unmet {
 /// How often a kind of fault was injected, and how often it had an effect.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, serde::Serialize, serde::Deserialize)]
 pub struct FaultCount {
-    /// How often it was injected.
+    /// How often the fault was injected.
     pub ordered: u64,
-    /// How often it had an effect.
+    /// How often the fault had an effect.
     pub effective: u64,
 }
 
@@ -191,14 +191,14 @@ impl Report {
         }
     }
 
-    /// Whether the run showed that a healthy majority left nothing pending. That takes an `[ending]`, or a long time
-    /// without faults before the end.
+    /// Whether the run checked that a healthy majority leaves nothing pending. The check needs an `[ending]`, or a long
+    /// time without faults before the end.
     #[must_use]
     pub fn is_liveness_checked(&self) -> bool {
         self.judged.of(LIVENESS_MARKER.id()) > 0
     }
 
-    /// What the verdict rests on.
+    /// The sources of information on which the verdict is based.
     pub(crate) fn basis(&self) -> Basis {
         Basis::new(|id| self.hidden.contains(id))
     }
@@ -278,10 +278,10 @@ fn with_short_words(sentence: &str) -> String {
     words.collect::<Vec<_>>().join(" ")
 }
 
-/// Counted once in each run whose liveness is checked, on any host.
+/// The property whose check count shows that liveness was checked. It is counted once in each such run, on any host.
 pub(crate) const LIVENESS_MARKER: Property = Property::L6;
 
-/// In characters.
+/// The maximum length of a word in a finding, in characters.
 const LONGEST_WORD: usize = 100;
 
 #[cfg(test)]

@@ -63,14 +63,14 @@ pub struct Focus {
 }
 
 impl Focus {
-    /// Whether it selects nothing.
+    /// Whether the focus selects nothing.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         let Self { all, text, leases, members } = self;
         !all && text.is_none() && leases.is_empty() && members.is_empty()
     }
 
-    /// Whether it may select this member's disk operations.
+    /// Whether the focus may select this member's disk operations.
     #[must_use]
     pub fn sees_disk(&self, member: MemberId) -> bool {
         self.all || self.text.is_some() || self.members.contains(&member)
@@ -276,7 +276,7 @@ impl fmt::Display for Run<'_> {
 pub(super) fn runs<'a>(lines: &[&'a Line]) -> Vec<Run<'a>> {
     type ByRequest<'a> = BTreeMap<&'a str, Vec<usize>>;
     let mut runs = Vec::<Run<'a>>::new();
-    // By request: the positions of its pending attempts, and of its failures since the last result.
+    // For each request, track the positions of its pending attempts, and of its failures since the last result.
     let (mut pending, mut failures) = <(ByRequest<'a>, ByRequest<'a>)>::default();
     for &line in lines {
         let (request, outcome) = line.words.rsplit_once(": ").unwrap_or_default();
@@ -318,7 +318,7 @@ pub(crate) fn shortened(text: &str, longest: usize) -> String {
     }
 }
 
-/// In characters.
+/// The maximum length of a displayed line, in characters.
 const LONGEST_LINE: usize = 240;
 
 #[cfg(test)]

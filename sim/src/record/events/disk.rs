@@ -1,5 +1,5 @@
-//! Disk events. Each belongs to a commit and to a part of it. A part ends with a sync, which shows
-//! how far an interrupted commit got.
+//! Disk events. Each belongs to one part of a commit. A part ends with an fsync, so the part's number shows how far an
+//! interrupted commit got.
 
 use std::collections::BTreeMap;
 
@@ -20,12 +20,12 @@ pub(super) struct Writing {
 /// A commit in flight to a disk.
 #[derive(Clone, Copy)]
 struct Commit {
-    /// Its number in the run.
+    /// The commit's number in the run.
     tx: u64,
-    /// Its line, if it has one.
+    /// The commit's line in the events file, if it has one.
     n: Option<u64>,
     index: LogIndex,
-    /// Counted from 1.
+    /// The part that is being written, counted from 1.
     part: u64,
 }
 

@@ -12,16 +12,16 @@ pub(super) struct EventLine<'a> {
     pub(super) t: u64,
     #[serde(flatten)]
     pub(super) body: Body<'a>,
-    /// The member on which it happens.
+    /// The member on which the event happens.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) m: Option<u64>,
-    /// The `n` of its cause, which is always smaller.
+    /// The `n` of the event's cause, which is always smaller than its own.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) c: Option<u64>,
-    /// The scenario line that caused it.
+    /// The scenario line that caused the event.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) line: Option<usize>,
-    /// Its text in the trace, if it is shown there.
+    /// The event's text in the trace, if it is shown there.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) w: Option<String>,
 }
@@ -155,7 +155,7 @@ pub(super) enum Body<'a> {
     Checkpoint {
         id: String,
         leases: Vec<Number>,
-        /// For each lease, milliseconds, or `None` for its full TTL.
+        /// Each lease's remaining time in milliseconds, or `None` for its full TTL.
         left: Vec<Option<u64>>,
     },
     Agreed(Entry<'a>),
@@ -242,9 +242,9 @@ pub(super) enum Body<'a> {
     },
     Disk {
         op: &'a str,
-        /// The same as text.
+        /// A description of the operation.
         what: String,
-        /// The commit that it belongs to.
+        /// The commit that the operation belongs to.
         #[serde(skip_serializing_if = "Option::is_none")]
         tx: Option<u64>,
         /// The last log index of that commit.
@@ -261,7 +261,7 @@ pub(super) enum Body<'a> {
         met: bool,
         #[serde(skip_serializing_if = "Option::is_none")]
         lease: Option<Number>,
-        /// The causes, if it is not met.
+        /// The lines of the causes, if the expectation is not met.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         because: Vec<u64>,
     },
@@ -276,7 +276,7 @@ pub(super) enum Body<'a> {
         what: &'a str,
         #[serde(skip_serializing_if = "Option::is_none")]
         lease: Option<Number>,
-        /// The last entry that led to it, and the last call.
+        /// The last log entry among the violation's causes. `call` is the last call among them.
         #[serde(skip_serializing_if = "Option::is_none")]
         index: Option<u64>,
         #[serde(skip_serializing_if = "Option::is_none")]
@@ -291,7 +291,7 @@ pub(super) enum Body<'a> {
         until: Option<Number>,
     },
     Bin {
-        /// The client group whose leases it concerns.
+        /// The client group whose leases the counted events concern.
         #[serde(skip_serializing_if = "Option::is_none")]
         herd: Option<String>,
         /// This second's event counts by label, such as `told renew ok`.

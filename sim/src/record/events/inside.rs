@@ -351,7 +351,7 @@ impl EventLog {
                 Change::RangeDelete(delete) => {
                     items.extend(delete.items.iter().map(|item| format!("- {item}")));
                 }
-                // The changes to its items are listed separately.
+                // A host command's changes to items are listed separately.
                 Change::Host(..) | Change::HostState(_) => {}
             }
         }

@@ -55,8 +55,8 @@ pub(super) struct KnownLease {
 }
 
 impl Deadlines {
-    /// Returns each lease that has changed, and whether it is gone. Examines the given leases, or
-    /// else all tracked ones and the member's first ones.
+    /// Returns each lease that has changed, and whether it is gone. Examines the leases in `of`, or else all tracked
+    /// leases and the member's first `MAX_TRACKED` leases by ID.
     pub(super) fn changed(
         &mut self,
         lessor: &Lessor,

@@ -27,7 +27,7 @@ mod outside;
 
 /// The version of the file format.
 pub const SCHEMA: &str = "lessor-sim/events@1";
-/// Adds the kind `client`. Files without it keep version 1.
+/// The version of a file that has events of the kind `client`. Other files have version 1.
 const SCHEMA_WITH_CLIENTS: &str = "lessor-sim/events@2";
 
 /// Selects the events that get a line each. The rest are counted, in one line per second.
@@ -35,14 +35,14 @@ const SCHEMA_WITH_CLIENTS: &str = "lessor-sim/events@2";
 pub struct Detail {
     /// All events.
     pub all: bool,
-    /// The events of these client groups' leases, in addition to all leases outside client groups.
+    /// The events of these leases of client groups. Leases outside client groups are always selected.
     pub leases: BTreeSet<LeaseId>,
     /// All inputs and outputs of these members.
     pub members: BTreeSet<MemberId>,
 }
 
 impl Detail {
-    /// Selects all of a short run, and of a long one what the first violation concerns.
+    /// Selects all events of a short run. For a long run, selects the events that concern the first violation.
     #[must_use]
     pub fn of(report: &Report, herds: &[Herd]) -> Self {
         let focus = report.focus();
@@ -70,7 +70,7 @@ pub struct EventLog {
     schema: &'static str,
     detail: Detail,
     herds: Vec<Herd>,
-    /// The line of each step in its file.
+    /// The line of each step in the scenario file.
     steps: Vec<usize>,
     lines: String,
     /// The links of each line so far, from line 1 on.
@@ -87,9 +87,9 @@ pub struct EventLog {
     guarded: BTreeSet<LeaseId>,
     /// The last response to each client, keyed by its step's line or its lease.
     last_response: BTreeMap<ClientKey, u64>,
-    /// By term and sequence: the line of a proposal.
+    /// The line of each proposal, by term and sequence number.
     proposals: BTreeMap<(u64, u64), u64>,
-    /// By index: the line at which an entry was committed, and its effect.
+    /// The line at which each entry was committed, and the entry's effect, by log index.
     agreed: BTreeMap<u64, (u64, &'static str)>,
     state: State,
     /// The messages that were sent, by number.
@@ -98,7 +98,7 @@ pub struct EventLog {
     note: Option<u64>,
     /// The line of each active fault.
     faults: BTreeMap<usize, u64>,
-    /// By the line of a fault: that of its last effect.
+    /// The line of each fault's last effect, by the fault's own line.
     effects: BTreeMap<u64, u64>,
     /// The line of the last injected fault of each kind, by member.
     injected: BTreeMap<(FaultKind, Option<MemberId>), u64>,
@@ -114,7 +114,8 @@ pub struct EventLog {
 
 /// A line's links to other lines.
 struct Links {
-    /// `None` for a request. Otherwise each would link to the previous response, back to the start.
+    /// The line of the cause. It is `None` for a request, which would otherwise chain through the client's earlier
+    /// responses back to the start of the run.
     cause: Option<u64>,
     call: Option<u64>,
     /// The log index.
@@ -129,16 +130,16 @@ struct Inside {
     /// The leases that the input concerns, and why their deadlines may change.
     touched: BTreeSet<LeaseId>,
     why: &'static str,
-    /// Requests in flight to it or awaiting admission.
+    /// Requests that are in flight to the member or await admission.
     inbound: Waiting,
     /// Pending requests.
     tickets: BTreeMap<Ticket, Received>,
     questions: BTreeMap<Confirmation, u64>,
-    /// The time and line of the last event to which its log may react at once with messages.
+    /// The time and line of the last event that may make the member's log send messages immediately.
     log_input: Option<(Duration, u64)>,
-    /// The last commit.
+    /// The line of the member's last commit.
     commit: Option<u64>,
-    /// The last lines about its role, and about its process, disk or clock.
+    /// The last lines about the member's role, its process and its disk.
     role: Option<u64>,
     process: Option<u64>,
     disk: Option<u64>,
@@ -149,7 +150,7 @@ struct Inside {
 /// A request that a member has received.
 #[derive(Clone, Copy)]
 struct Received {
-    /// Its line.
+    /// The request's line in the events file.
     n: u64,
     call: Option<u64>,
     at: Duration,
@@ -159,7 +160,7 @@ struct Received {
 
 /// A message that was sent.
 struct Sent {
-    /// Its line.
+    /// The message's line in the events file.
     n: u64,
     to: MemberId,
     received: bool,
@@ -167,7 +168,7 @@ struct Sent {
 
 /// A call that awaits its response.
 struct OpenCall {
-    /// Its line.
+    /// The line of the call's request in the events file.
     n: u64,
     client_key: ClientKey,
     sent: Duration,
@@ -254,7 +255,7 @@ impl EventLog {
         self.write_violations(at, before, seen.oracle);
     }
 
-    /// Writes a line of an application's client.
+    /// Writes an event of an application's client.
     pub(crate) fn client(
         &mut self,
         now: Duration,
@@ -279,7 +280,7 @@ impl EventLog {
         for violation in &oracle.violations()[self.reported..] {
             let member = violation.member.or(of_event);
             let (last, because) = match &self.deviated {
-                // It is reported at the end of the run.
+                // A deviation is reported only at the end of the run, so use the causes recorded when it occurred.
                 Some(first) if violation.id() == Property::SPEC.id() => first.clone(),
                 _ => (before, self.because(violation.lease, member, Some(before))),
             };
@@ -492,7 +493,7 @@ pub(super) fn causes(events: &str) -> BTreeSet<(Duration, String)> {
     events.lines().filter_map(of_line).filter_map(in_words).collect()
 }
 
-/// Appears only in the line of a violation or an unmet expectation.
+/// The JSON field that appears only in the line of a violation or an unmet expectation.
 const CAUSES_FIELD: &str = r#""because":["#;
 
 /// An event's member, time and trace text.

@@ -217,7 +217,7 @@ impl EventLog {
     }
 
     fn delivered(&mut self, at: &mut At, packet: &Packet) {
-        // The message may be duplicated.
+        // Keep the entry, since a duplicate of the message may still arrive.
         let Some(sent) = self.messages.get_mut(&packet.number) else { return };
         sent.received = true;
         let n = sent.n;

@@ -77,7 +77,7 @@ fn push(bytes: &mut Vec<u8>, mut number: u64) {
     bytes.push(number.to_le_bytes()[0]);
 }
 
-/// Never appears unescaped in JSON.
+/// The placeholder for a number in a shape. This character never appears unescaped in JSON.
 const MARK: char = '\u{1}';
-/// Twice a number of this many digits is exact in JavaScript.
+/// The maximum number of digits per number. Doubled by zigzag encoding, such a number is still exact in JavaScript.
 const DIGITS: usize = 15;
