@@ -31,13 +31,14 @@ impl Failure {
         self.scenario.as_deref()
     }
 
-    /// The HTML file of its timeline.
+    /// The HTML file with the failure's timeline.
     #[must_use]
     pub fn timeline(&self) -> Option<&Path> {
         self.timeline.as_deref()
     }
 
-    /// The further failures that [`keep_going`](crate::Simulation::keep_going) has found. The text has them too.
+    /// The further failures that [`keep_going`](crate::Simulation::keep_going) has found. This failure's text includes
+    /// them.
     #[must_use]
     pub fn others(&self) -> &[Self] {
         &self.others
@@ -91,7 +92,7 @@ impl Failure {
     }
 }
 
-/// What has gone wrong, and the lines that lead to it.
+/// Describes what went wrong, followed by the trace lines that led to it.
 pub(super) fn describe(report: &Report) -> String {
     let mut text = report.findings().collect::<Vec<_>>().join("\n");
     let lines = report.trace.lines().iter();
@@ -104,7 +105,7 @@ pub(super) fn describe(report: &Report) -> String {
     format!("{text}\n\n{}", evidence(report, "", ""))
 }
 
-/// What to use instead, if a client has panicked because it did what cannot be simulated.
+/// Suggests an alternative if a client has panicked by doing something that cannot be simulated.
 fn remedy(Panic { message, file, .. }: &Panic) -> Option<&'static str> {
     let is_in_thread_creation = file.contains("std/src/sys") && file.contains("thread");
     Some(if message.contains("no reactor running") && !cfg!(tokio_unstable) {
@@ -141,7 +142,7 @@ impl fmt::Display for Failure {
     }
 }
 
-/// The same text, since a test that returns an error prints this.
+/// Prints the same text as `Display`, since a test that returns an error prints it with `Debug`.
 impl fmt::Debug for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.text)

@@ -11,14 +11,14 @@ use std::time::Duration;
 use crate::model::shell::{quote, quote_path};
 
 pub(super) struct Invocation {
-    /// Replayed before the seeds.
+    /// The scenario files to replay before the seeds.
     pub(super) files: Vec<PathBuf>,
     pub(super) seeds: Range<u64>,
     pub(super) threads: Option<u16>,
     pub(super) shrink_time: Duration,
     pub(super) regressions: PathBuf,
     pub(super) timelines: PathBuf,
-    /// libtest names a test's thread after it.
+    /// The test's name, taken from the thread that libtest names after it.
     pub(super) test: Option<String>,
     package_root: PathBuf,
 }
@@ -84,7 +84,8 @@ impl Invocation {
         format!("{SEEDS}={seed}..{} {}", seed.saturating_add(1), self.test_command())
     }
 
-    /// Any other profile, flag or selection of packages would start a new build.
+    /// The cargo command that reruns this test. It repeats the profile, flags and package selection, since any others
+    /// would cause a rebuild.
     fn test_command(&self) -> String {
         let flags =
             env::var("RUSTFLAGS").map_or(String::new(), |it| format!("RUSTFLAGS={} ", quote(&it)));
@@ -96,13 +97,14 @@ impl Invocation {
     }
 }
 
-/// Test programs are in `target/<profile>/deps`.
+/// Returns `target/<profile>`, given that test programs are in `target/<profile>/deps`.
 fn profile_directory() -> Option<PathBuf> {
     let program = env::current_exe().ok()?;
     Some(program.parent().filter(|deps| deps.ends_with("deps"))?.parent()?.to_owned())
 }
 
-/// Those before `--`, if cargo has started this program and Linux shows them. They may begin with an alias.
+/// Returns cargo's arguments before `--`, if cargo started this program and Linux's `/proc` shows them. The first may
+/// be an alias.
 fn cargo_arguments() -> Option<Vec<String>> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     let parent = status.lines().find_map(|line| line.strip_prefix("PPid:"))?.trim();

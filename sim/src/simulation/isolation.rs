@@ -1,5 +1,5 @@
-//! Runs a job in a new process of the test program, whose statics are all unused. That process runs the test up to the
-//! same simulation, does the job, and exits.
+//! Runs a job in a child process of the test program, so that all statics start fresh. The child runs the test up to
+//! the same simulation, does the job, and exits.
 #![expect(clippy::disallowed_methods, reason = "processes are started outside the replays")]
 
 use std::cell::Cell;
@@ -14,11 +14,11 @@ use super::job::{Executor, Job, Outcome};
 use crate::host::app::EXIT_MARKER;
 use crate::scenario::Script;
 
-/// Names the directory with the child's request, into which it writes its response.
+/// The environment variable that names the directory in which the child reads its request and writes its response.
 const DIRECTORY: &str = "LESSOR_SIM_JOB";
 const REQUEST: &str = "request.json";
 const RESPONSE: &str = "response.json";
-/// Each costs a replay.
+/// The maximum number of `exit` calls in one run. Each call costs a replay.
 const MAX_EXITS: usize = 2_000;
 
 #[derive(Serialize, Deserialize)]
@@ -27,31 +27,33 @@ struct Request {
     name: String,
     scenario: String,
     job: Job,
-    /// The turns in which earlier children have called `exit`, with the code.
+    /// The exit code for each turn in which an earlier child called `exit`.
     exits: BTreeMap<u64, i32>,
 }
 
 /// How a child has ended.
 enum Ended {
     Done(Box<Outcome>),
-    /// With the turn and the code of an `exit` that the test allows, and why the run fails otherwise.
+    /// The run did not finish. Holds the turn and code of the `exit` call, if the test allows one, and the error
+    /// message for any other case.
     Aborted(Option<(u64, i32)>, String),
 }
 
-/// A simulation of a test.
+/// Identifies one simulation within a test, so that a child process can find it.
 pub(super) struct Isolation {
-    /// How many the test has run before it.
+    /// The number of simulations that the test has run before this one.
     position: usize,
 }
 
 impl Isolation {
-    /// Call it once for each simulation.
+    /// Identifies the test's next simulation. Call this once for each simulation.
     pub(super) fn next() -> Self {
         thread_local!(static COUNT: Cell<usize> = const { Cell::new(0) });
         Self { position: COUNT.replace(COUNT.get() + 1) }
     }
 
-    /// In a child, does the job and exits if it is for this simulation. Returns whether this is a child.
+    /// In a child process, runs the job and exits if the job is for this simulation. Returns whether this process is a
+    /// child.
     pub(super) fn serve(&self, executor: &Executor) -> bool {
         let Some(directory) = env::var_os(DIRECTORY) else { return false };
         let respond = |directory: &Path| -> io::Result<()> {
@@ -71,9 +73,10 @@ impl Isolation {
         true
     }
 
-    /// As [`Executor::run`]. `test` is the name under which libtest runs it.
+    /// Like [`Executor::run`], but in a child process. `test` is the test's name in libtest.
     ///
-    /// No thread returns from `exit`. So a run in which a client may call it is repeated, with a crash in place of that turn.
+    /// `exit` never returns. So if a client calls it and the test allows that, the run is repeated with a crash in
+    /// place of that turn.
     pub(super) fn run(
         &self,
         test: Option<&str>,

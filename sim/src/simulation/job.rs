@@ -23,15 +23,15 @@ use crate::world::{Summary, World};
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) enum Job {
-    /// Ends at this time, if any.
+    /// Checks a run, which stops at `until` if that is set.
     Check { until: Option<Duration>, checks: Checks },
-    /// Fills the survey.
+    /// Records in the survey which windows the application reaches.
     Survey(Survey),
     /// Also renders a report and a timeline, which show the changes of the state.
     Explain(Focus),
 }
 
-/// What a run checks. The trace does not depend on it, up to a violation.
+/// What a run checks. The choice does not affect the trace before the first violation.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Checks {
     /// The application's invariants, and that nothing panics.
@@ -40,14 +40,14 @@ pub(super) enum Checks {
     All,
 }
 
-/// A [`Detail`], which is public and has no serialisation.
+/// A serialisable copy of [`Detail`], which is public and does not implement serde's traits.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Focus(bool, BTreeSet<LeaseId>, BTreeSet<MemberId>);
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Outcome {
     pub(super) seed: u64,
-    /// Empty if it has passed.
+    /// The failure's fingerprint, or empty if the run passed.
     pub(super) fingerprint: String,
     pub(super) finding: String,
     pub(super) hash: String,
@@ -59,7 +59,7 @@ pub(super) struct Outcome {
     pub(super) focus: Focus,
     pub(super) checks: Checks,
     pub(super) summary: Summary,
-    /// Whether a condition of the end has failed.
+    /// Whether the run failed only because a `finally` condition did not hold.
     pub(super) is_stuck: bool,
     pub(super) survey: Option<Survey>,
     pub(super) explanation: Option<Explanation>,
@@ -84,12 +84,13 @@ pub(super) struct Explanation {
 /// Runs jobs in this process.
 pub(super) struct Executor {
     pub(super) testbed: Testbed,
-    /// What any run may set: that a client has used the state, or has reached a situation.
+    /// Flags that any run may set, to record that a client has used the state or that a `sometimes` condition has held.
     pub(super) flags: Vec<Arc<AtomicBool>>,
 }
 
 impl Executor {
-    /// `exits` has the turns in which a client would call `exit`, with the code. The error says why the run was aborted.
+    /// Runs one job. `exits` has the exit code for each turn in which a client would call `exit`. The error says why
+    /// the run was aborted.
     pub(super) fn run(
         &self,
         scenario: &Script,

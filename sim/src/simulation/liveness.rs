@@ -1,4 +1,4 @@
-//! Clients that are stuck at the end of a run. A longer run tells whether they stay so.
+//! Diagnoses clients that are stuck at the end of a run. A longer run tells whether they ever recover.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -11,13 +11,13 @@ use crate::scenario::Script;
 use crate::world::Warning;
 
 const CHECK_CLIENTS: Job = Job::Check { until: None, checks: Checks::Application };
-/// A client that has not recovered after this much more time counts as stuck for ever. By default Linux gives a silent
-/// connection up after 11 minutes of keep-alive probes, or 15 of retransmissions.
+/// A client that has not recovered after this much extra time counts as permanently stuck. By default Linux drops a
+/// silent connection after 11 minutes of keep-alive probes, or 15 minutes of retransmissions.
 const LONGEST_RECOVERY: Duration = Duration::from_secs(1_200);
-/// Most slow clients recover within this, which is cheaper to try.
+/// Most slow clients recover within this time, so this cheaper run is tried first.
 const SHORT_RECOVERY: Duration = Duration::from_secs(60);
 const PRECISION: Duration = Duration::from_secs(5);
-/// For each kind of warning, so many seeds get a longer run.
+/// The maximum number of seeds that get a longer run, for each kind of warning.
 const CANDIDATES: usize = 20;
 
 impl Runner {
@@ -63,7 +63,7 @@ impl Runner {
         Ok(failures)
     }
 
-    /// After this the summary no longer calls the run clean.
+    /// Prints a warning about a client. The summary then says "passed with warnings" instead of "clean".
     pub(super) fn warn_of_client(&self, text: &str) {
         self.totals().has_warned = true;
         warn(text);
@@ -73,13 +73,13 @@ impl Runner {
         !self.deployed.left_out.iter().any(|it| it == kind)
     }
 
-    /// Whether the client stays stuck in that way, however long the run goes on.
+    /// Whether the warning's client is still stuck in the same way when the run is extended by `LONGEST_RECOVERY`.
     pub(super) fn is_lasting(&self, scenario: &Script, warning: &Warning) -> Result<bool, Failure> {
         let persists = |extra| Ok(find(&self.run_longer(scenario, extra)?, warning).is_some());
         Ok(persists(SHORT_RECOVERY)? && persists(LONGEST_RECOVERY)?)
     }
 
-    /// Lines on why a `finally` has failed.
+    /// Returns hints on why a `finally` condition has failed.
     pub(super) fn hints(&self, scenario: &Script, outcome: &Outcome) -> Result<String, Failure> {
         let mut text = String::new();
         for warning in &outcome.summary.warnings {
@@ -155,7 +155,7 @@ impl Runner {
     }
 }
 
-/// The warning of the same kind and client.
+/// Finds the outcome's warning that has the same kind and client as `like`.
 fn find<'a>(outcome: &'a Outcome, like: &Warning) -> Option<&'a Warning> {
     outcome.summary.warnings.iter().find(|it| it.kind == like.kind && it.client == like.client)
 }

@@ -48,7 +48,7 @@ pub struct Simulation<S> {
     regressions: Option<PathBuf>,
     is_on_raft: bool,
     behaviours: &'static [Behaviour],
-    /// The kinds of warnings that its monitor gives.
+    /// The kinds of warnings that the simulation's monitor can give.
     warnings: &'static [&'static str],
     left_out: Vec<String>,
     keeps_going: bool,
@@ -58,7 +58,7 @@ pub struct Simulation<S> {
 }
 
 impl<S: Debug + Send + 'static> Simulation<S> {
-    /// Takes the function that creates each run's shared state.
+    /// Creates a simulation. `state` creates the shared state of each run.
     pub fn new(state: impl Fn() -> S + Send + Sync + 'static) -> Self {
         Self {
             application: Application::new(state),
@@ -90,31 +90,33 @@ impl<S: Debug + Send + 'static> Simulation<S> {
         Self { config, ..self }
     }
 
-    /// The virtual time of each run, from 3 s to a day. Faults end after two thirds of it, and most last up to a third.
+    /// The virtual duration of each run, from 3 s to a day. All faults end within its first two thirds, and most of
+    /// them last at most a third of it.
     ///
     /// The default is six times the longest TTL that the clients ask for, and at least 60 s. TTLs above 120 s do not count.
     pub fn duration(self, duration: Duration) -> Self {
         Self { duration: Some(duration), ..self }
     }
 
-    /// Lengthens the calm end of each run, for clients that recover slowly by design. The default is zero.
+    /// Lengthens the fault-free end of each run, for clients that recover slowly by design. The default is zero.
     pub fn overtime(self, overtime: Duration) -> Self {
         Self { overtime, ..self }
     }
 
-    /// The default is `0..100`. The environment variable `LESSOR_SIM_SEEDS` overrides it.
+    /// The seeds to run. The default is `0..100`, and the environment variable `LESSOR_SIM_SEEDS` overrides this
+    /// setting.
     pub fn seeds(self, seeds: Range<u64>) -> Self {
         Self { seeds, ..self }
     }
 
     /// How many seeds run at once, at least 1; by default one per core. The environment variable `LESSOR_SIM_THREADS`
-    /// overrides it. The result does not depend on it.
+    /// overrides this setting. The result does not depend on the number of threads.
     pub fn threads(self, threads: u16) -> Self {
         Self { threads: Some(threads), ..self }
     }
 
-    /// Where shrunk failures are saved, and replayed from before any seed. The default is `sim-regressions/<test>` in
-    /// the package.
+    /// The directory in which shrunk failures are saved. They are replayed before any seed. The default is
+    /// `sim-regressions/<test>` in the package.
     pub fn regressions(self, directory: impl Into<PathBuf>) -> Self {
         Self { regressions: Some(directory.into()), ..self }
     }
@@ -125,8 +127,8 @@ impl<S: Debug + Send + 'static> Simulation<S> {
         Self { is_on_raft: true, ..self }
     }
 
-    /// Runs each seed in a fresh process, so that no static keeps a value from another. A program that handles SIGTERM
-    /// needs this too. The clients of one seed still share their statics.
+    /// Runs each seed in a fresh process, so that no static keeps a value from another seed. A program that handles
+    /// SIGTERM needs this too. The clients of one seed still share their statics.
     ///
     /// Each process runs the test from its start, and skips the simulations that come before this one.
     pub fn process_per_seed(mut self) -> Self {
@@ -134,15 +136,16 @@ impl<S: Debug + Send + 'static> Simulation<S> {
         self
     }
 
-    /// Lets a task of `tokio::spawn` panic, for a program that handles that. The trace shows it. A panic in a client's
-    /// `main` still fails the test.
+    /// Allows tasks started with `tokio::spawn` to panic, for a program that handles such panics. The trace shows each
+    /// panic. A panic in a client's `main` still fails the test.
     pub fn allow_task_panics(mut self) -> Self {
         self.application.options.allows_task_panics = true;
         self
     }
 
-    /// Treats a panic in a client's `main` as a crash, after which it restarts. With
-    /// [`process_per_seed`](Self::process_per_seed) so is `process::exit`; each costs a replay of the seed up to there.
+    /// Treats a panic in a client's `main` as a crash, after which the client restarts. With
+    /// [`process_per_seed`](Self::process_per_seed), `process::exit` counts as a crash too; each call costs a replay of
+    /// the seed up to that point.
     pub fn allow_crashes(mut self) -> Self {
         self.application.options.allows_crashes = true;
         self
@@ -159,22 +162,25 @@ impl<S: Debug + Send + 'static> Simulation<S> {
         Self { keeps_going: true, ..self }
     }
 
-    /// Leaves out kinds of faults, behaviours of etcd, or warnings, such as `"client-half-open"`. A failure lists the kinds
-    /// of its faults. Saved failures that have one of them are skipped. An unknown name fails the test, with a list of all.
+    /// Disables kinds of faults, behaviours of etcd, or warnings, such as `"client-half-open"`. A failure's report
+    /// lists the kinds of its faults. Saved failures that contain a disabled kind are skipped. An unknown name fails
+    /// the test, with a list of the valid names.
     pub fn leave_out(mut self, kinds: impl IntoIterator<Item: Into<String>>) -> Self {
         self.left_out.extend(kinds.into_iter().map(Into::into));
         self
     }
 
-    /// Selects the lines of `tracing` and `log` for the report and the timeline, as in `"warn,my_app=debug"`. By default
-    /// they have all of `tracing`, and none of `log`. This installs the test program's logger for `log`.
+    /// Selects which lines of `tracing` and `log` appear in the report and the timeline, as in `"warn,my_app=debug"`.
+    /// By default all lines of `tracing` appear, and none of `log`. Setting a filter installs the test program's logger
+    /// for `log`.
     pub fn log_filter(self, directives: &str) -> Self {
         Self { log_filter: Some(directives.to_owned()), ..self }
     }
 
-    /// Gives the members a store with host commands of your own, whenever one starts. `prepare` is
-    /// `lessor_raft::Config::store`, and `wrap` the argument of `lessor_raft::open_with_backend`; it can leave in the
-    /// state what clients need to read the member's tables. All seeds of a cluster then run on `lessor-raft`.
+    /// Gives each member, whenever it starts, a store with host commands of your own. `prepare` corresponds to
+    /// `lessor_raft::Config::store`, and `wrap` to the argument of `lessor_raft::open_with_backend`. `wrap` can put
+    /// into the shared state whatever clients need to read the member's tables. All seeds of a cluster then run on
+    /// `lessor-raft`.
     pub fn store<B: Backend>(
         mut self,
         prepare: fn(RedbBackend) -> RedbBackend,
@@ -216,7 +222,7 @@ impl<S: Debug + Send + 'static> Simulation<S> {
         this
     }
 
-    /// Names what its servers can imitate of etcd. Seeds switch each on or not. Not a stable API.
+    /// Declares the behaviours of etcd that the servers can imitate. Each seed decides which are on. Not a stable API.
     #[doc(hidden)]
     pub fn behaviours(self, behaviours: &'static [Behaviour]) -> Self {
         Self { behaviours, ..self }
@@ -242,8 +248,9 @@ impl<S: Debug + Send + 'static> Simulation<S> {
         self
     }
 
-    /// Tests programs on [hosts](crate::machine) that a client operates. A seed lowers these knobs, and has the episodes
-    /// that `plan` draws in place of faults, so shrinking removes episodes. The client ends the run. Not a stable API.
+    /// Tests programs on [hosts](crate::machine) that a client operates. Each seed lowers these knobs, and runs the
+    /// episodes that `plan` draws instead of faults, so shrinking removes episodes. The client ends the run. Not a
+    /// stable API.
     #[doc(hidden)]
     pub fn episodes(mut self, knobs: &[lessor::knobs::Knob], plan: Plan) -> Self {
         self.application.knobs.extend(knobs);
@@ -256,7 +263,7 @@ impl<S: Debug + Send + 'static> Simulation<S> {
         }
     }
 
-    /// An [`invariant`](Self::invariant) that says what violates it. Not a stable API.
+    /// Adds an [`invariant`](Self::invariant) whose closure describes the violation, if there is one. Not a stable API.
     #[doc(hidden)]
     pub fn property(
         mut self,
@@ -271,10 +278,10 @@ impl<S: Debug + Send + 'static> Simulation<S> {
         self
     }
 
-    /// Adds a process. `main` runs again after a kill, and a second after it returns an error. When it returns, its
-    /// tasks end. A panic fails the test, also in a spawned task.
+    /// Adds a client process. `main` restarts after the process is killed, and one second after it returns an error.
+    /// When `main` returns, its tasks end. A panic fails the test, even in a spawned task.
     ///
-    /// With `--cfg tokio_unstable` it runs in a tokio runtime of its own, which on Linux has simulated sockets.
+    /// With `--cfg tokio_unstable` the client runs in a tokio runtime of its own, which on Linux has simulated sockets.
     pub fn client(
         self,
         name: &str,
@@ -318,8 +325,8 @@ impl<S: Debug + Send + 'static> Simulation<S> {
         self.finally_with(name, move |state, _| holds(state))
     }
 
-    /// A [`finally`](Self::finally) that also sees the run. Here the state is the [time](Client::elapsed) of the last
-    /// write:
+    /// A [`finally`](Self::finally) condition that also sees the run's status. In this example the state is the
+    /// [time](Client::elapsed) of the last write:
     ///
     /// ```
     /// # let _ = lessor_sim::Simulation::new(std::time::Duration::default)
@@ -334,8 +341,9 @@ impl<S: Debug + Send + 'static> Simulation<S> {
         self.with_condition(name, When::AtTheEnd, holds)
     }
 
-    /// Requires that some seed reaches a situation, such as a failover, without which the invariants would prove little.
-    /// It is looked for after every access to the state, and not required if only saved failures are replayed.
+    /// Requires that some seed reaches a situation, such as a failover, without which the invariants would prove
+    /// little. The condition is evaluated after every access to the state. It is not required if only saved failures
+    /// are replayed.
     pub fn sometimes(
         self,
         name: &str,
@@ -471,7 +479,7 @@ impl<S: Debug + Send + 'static> Simulation<S> {
         } else {
             PartName::JOURNAL
         };
-        // Through its text, so that a saved failure has the same settings as the run.
+        // Round-trip through TOML, so that a saved failure has the same settings as the run.
         parse(&empty.to_toml())
     }
 }

@@ -1,4 +1,4 @@
-//! Shrinks, saves and explains what fails.
+//! Shrinks, saves and explains failures.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -17,7 +17,8 @@ use crate::scenario::{Instruction, Script};
 use crate::stopwatch;
 use crate::world::Warning;
 
-/// Faults that wait for a window depend little on the seed, so a candidate gets few others.
+/// The number of other seeds that a shrink candidate is tried with. Few are needed, since faults that wait for a window
+/// depend little on the seed.
 const OTHER_SEEDS: u64 = 2;
 
 impl Runner {
@@ -68,8 +69,9 @@ impl Runner {
         Ok(None)
     }
 
-    /// Shrinks only the faults and the knobs. The cluster stays as the test defines it, and so does the calm end, without which a
-    /// `finally` condition would fail even after the fix. Also returns whether it finished in time.
+    /// Shrinks only the faults and the knobs. The cluster stays as the test defines it, and so does the fault-free end
+    /// of the run, without which a `finally` condition would fail even after the fix. Also returns whether shrinking
+    /// finished in time.
     pub(super) fn shrink(
         &self,
         original: &Script,
@@ -131,7 +133,7 @@ impl Runner {
             text.insert_str(0, &warning.to_string());
             invariant = Some(warning.kind.clone());
         } else if text.starts_with('\n') {
-            // The replay with a timeline has taken another course, as a program that hashes addresses may.
+            // The replay for the timeline did not fail, which can happen if the program hashes addresses.
             text.insert_str(0, &outcome.finding);
         }
         if outcome.is_stuck && matches!(self.mode, Mode::Application) {
@@ -163,7 +165,7 @@ impl Runner {
         })
     }
 
-    /// A line with the kinds of its faults, as `leave_out` takes them.
+    /// A line that lists the kinds of the scenario's faults, by the names that `leave_out` takes.
     fn list_kinds(&self, scenario: &Script) -> String {
         let known = self.deployed.kinds();
         let kinds = scenario.steps.iter().filter_map(|step| kind_of(&step.action));
@@ -175,7 +177,8 @@ impl Runner {
     }
 }
 
-/// The step that makes the clients wait for a leader. It is no fault, and without it a trace begins with their errors.
+/// The step that makes the clients wait for a leader. It is not a fault, and without it a trace begins with client
+/// errors.
 fn start(scenario: &Script) -> Option<&Instruction> {
     scenario
         .steps

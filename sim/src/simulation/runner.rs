@@ -19,7 +19,7 @@ use crate::world::Warning;
 pub(super) const CHECK: Job = Job::Check { until: None, checks: Checks::All };
 /// One in this many passing seeds runs twice.
 const VERIFIED: u64 = 16;
-/// A default duration is at least this many TTLs, so that a fault lasts up to two.
+/// The default duration is at least this many TTLs, so that a fault can last up to two TTLs.
 const TTLS_PER_RUN: u32 = 6;
 /// A longer TTL does not lengthen the default duration.
 const LONGEST_FOLLOWED_TTL: Duration = Duration::from_secs(120);
@@ -32,18 +32,18 @@ pub(super) struct Runner {
     pub(super) mode: Mode,
     /// The knobs that seeds may lower, besides the built-in ones.
     pub(super) knobs: Vec<lessor::knobs::Knob>,
-    /// Added to each duration once the faults are drawn.
+    /// Extra time that is added to each run's duration after its faults are drawn.
     pub(super) overtime: Duration,
-    /// Whether the test has set no duration.
+    /// Whether the duration adapts to the clients' TTLs, because the test has set none.
     pub(super) follows_ttls: bool,
     pub(super) keeps_going: bool,
     pub(super) denies_warnings: bool,
-    /// The run that has found the windows.
+    /// The outcome of the survey run, which finds the windows that faults aim at.
     pub(super) surveyed: Option<Outcome>,
     pub(super) invocation: Invocation,
     /// Set once a client uses the state, if there are invariants.
     pub(super) is_exercised: Option<Arc<AtomicBool>>,
-    /// Each is set once a run reaches it.
+    /// The name of each `sometimes` condition, and a flag that is set once a run reaches it.
     pub(super) situations: Vec<(String, Arc<AtomicBool>)>,
     pub(super) totals: Mutex<Totals>,
 }
@@ -51,21 +51,21 @@ pub(super) struct Runner {
 /// What a simulation tests.
 #[derive(Clone, Copy)]
 pub(super) enum Mode {
-    /// Its clients. Faults aim at the windows that a survey finds.
+    /// The application's clients. Faults aim at the windows that a survey finds.
     Application,
-    /// Its members too, under a swarm of all faults.
+    /// The members as well as the clients, under a swarm of all faults.
     Members,
     /// The programs on the hosts that a client operates.
     Operator(Plan),
 }
 
-/// Over all runs, in whatever order they finish.
+/// Results accumulated over all runs. They do not depend on the order in which runs finish.
 #[derive(Default)]
 pub(super) struct Totals {
     client_errors: BTreeMap<String, u64>,
     /// The sum of the trace hashes.
     hash: u128,
-    /// By kind and seed. A longer run may still refute them.
+    /// The warnings, by kind and seed. A longer run may still refute them.
     pub(super) warnings: BTreeMap<String, BTreeMap<u64, Warning>>,
     /// The clients whose own code has opened a connection.
     pub(super) connected: BTreeSet<String>,
@@ -140,12 +140,12 @@ impl Runner {
                 break;
             }
         }
-        // Those of a file are reported, and have no seed.
+        // The warnings of saved scenarios are already reported, and no seed reproduces them.
         self.totals().warnings.clear();
         Ok(failures)
     }
 
-    /// Fails a test that has passed without showing anything.
+    /// Fails a test that has passed vacuously.
     fn check_vacuity(&self) -> Result<(), Failure> {
         let seeds = &self.invocation.seeds;
         if seeds.is_empty() {
@@ -175,7 +175,8 @@ impl Runner {
         Ok(())
     }
 
-    /// Finds out which windows the application reaches, and how long its runs must be. The verdict does not count.
+    /// Runs the survey, which finds the windows that the application reaches and how long its runs must be. The
+    /// survey's verdict is ignored.
     fn survey(&mut self) -> Result<(), Failure> {
         if !matches!(self.mode, Mode::Application) || self.invocation.seeds.is_empty() {
             return Ok(());
@@ -186,7 +187,7 @@ impl Runner {
         let needed = Duration::from_secs((longest.unwrap_or_default() * TTLS_PER_RUN).as_secs());
         if self.follows_ttls && needed > self.deployed.empty.duration {
             self.deployed.empty.duration = needed;
-            // A client in a static connects only in the first run.
+            // A client that keeps its connection in a static connects only in the first run.
             let connected = self.surveyed.take().map(|first| first.summary.connected);
             let mut again = self.run_survey()?;
             again.summary.connected.extend(connected.into_iter().flatten());
@@ -205,7 +206,7 @@ impl Runner {
 
     fn run_survey(&self) -> Result<Outcome, Failure> {
         let (survey, scenario) = self.deployed.survey();
-        // It must not count as reaching a situation.
+        // The survey run must not count as reaching a situation, so restore the flags afterwards.
         let flags = &self.executor.flags;
         let before = Vec::from_iter(flags.iter().map(|flag| flag.load(Ordering::Relaxed)));
         let result = self.execute(&scenario, &Job::Survey(survey), None);
@@ -246,13 +247,13 @@ impl Runner {
             }
         }
         if let (Some(ending), Mode::Application) = (&scenario.ending, self.mode) {
-            // The test may have got its overtime since the file was saved.
+            // The test may have added overtime since the file was saved.
             scenario.duration = scenario.duration.max(ending.at * 3 / 2 + self.overtime);
         }
         Ok(scenario)
     }
 
-    /// The outcome of the lowest seed that fails. If the test keeps going, that of each kind of failure.
+    /// Returns the outcome of the lowest failing seed or, if the test keeps going, of every failing seed.
     fn search(&self) -> Result<Vec<Outcome>, Failure> {
         let seeds = &self.invocation.seeds;
         let end = AtomicU64::new(seeds.end);
@@ -276,8 +277,8 @@ impl Runner {
         failed.take(if self.keeps_going { usize::MAX } else { 1 }).collect()
     }
 
-    /// A failure always runs again, to tell it from nondeterminism. In a test of an application only that second run
-    /// checks the engine.
+    /// Runs a scenario, and runs it again if `verifies` is set or it fails, to detect nondeterminism. In a test of an
+    /// application, only the second run checks the engine's properties.
     pub(super) fn check(&self, scenario: &Script, verifies: bool) -> Result<Outcome, Failure> {
         let check = |checks| self.execute(scenario, &Job::Check { until: None, checks }, None);
         let first =
@@ -291,7 +292,7 @@ impl Runner {
         if full.hash == outcome.hash {
             return Ok(outcome);
         }
-        // The checks move the heap, whose addresses some hashes use. So only runs with the same checks must agree.
+        // The checks change heap addresses, which some hashes use. So only runs with the same checks must agree.
         let is_of_engine = full.has_failed() && full.fingerprint != outcome.fingerprint;
         let (outcome, again) = match first {
             Checks::All => (outcome, full),
@@ -305,7 +306,7 @@ impl Runner {
         }
     }
 
-    /// Fails if the run is aborted.
+    /// Runs one job, in a child process if runs are isolated. Fails if the run is aborted.
     pub(super) fn execute(
         &self,
         scenario: &Script,
@@ -329,7 +330,7 @@ impl Runner {
     }
 }
 
-/// The test harness would hide what a macro prints in a test that passes.
+/// Prints a warning directly to standard error, since libtest would hide the output of `eprintln!` in a passing test.
 pub(super) fn warn(text: &str) {
     let _ = writeln!(std::io::stderr(), "warning: {text}");
 }

@@ -12,17 +12,18 @@ use crate::host::Testbed;
 use crate::host::app::{Application, Client, Condition, When};
 use crate::scenario::Script;
 
-/// The last version with which the simulator's own tests have run.
+/// The latest tokio version with which the simulator's own tests have run.
 const TESTED: &str = "1.55.0";
 const SLEEP: Duration = Duration::from_millis(700);
 
-/// It runs once in a test program.
+/// Runs the self-test once per test program, and caches the result.
 pub(super) fn check_tokio() -> Result<(), String> {
     static RESULT: LazyLock<Result<(), String>> = LazyLock::new(|| check(SLEEP));
     RESULT.clone()
 }
 
-/// A task sleeps on tokio, is woken from outside, and then makes a random choice. It must take `expected`, twice alike.
+/// Runs a tokio task that is woken from outside, sleeps, and then makes random choices. The run must take `expected`,
+/// and two runs must have the same trace.
 #[expect(clippy::disallowed_methods, reason = "it tests that the random choice is seeded")]
 fn check(expected: Duration) -> Result<(), String> {
     let mut application = Application::new(|| None);
