@@ -27,8 +27,8 @@
 //!
 //! Application tests build faster with `--cfg lessor_sim_no_cli`, which leaves out the command line and its campaigns.
 
-// Each module imports only those above it. `world` decides everything and owns no clock, thread or socket; only `host`
-// and `cli` name madsim.
+// Each module imports only the modules above it in this table. `world` makes every decision of a run and owns no clock,
+// thread or socket; only `host` and `cli` name madsim.
 //
 // | module | contents |
 // |---|---|

@@ -1,4 +1,4 @@
-//! The command line of the simulator, with the parts that every testbed has.
+//! The simulator's command line, on the default testbed.
 
 use std::path::Path;
 use std::process::ExitCode;

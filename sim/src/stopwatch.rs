@@ -1,6 +1,7 @@
-//! Real time, less the time that threads wait for a processor or a disk. A limit in it holds on a busy machine too.
+//! Measures real time, minus the time that threads wait for a processor or a disk, so that a busy machine does not
+//! cause spurious timeouts.
 //!
-//! It needs Linux's `/proc`. Elsewhere all real time counts.
+//! The measurement needs Linux's `/proc`. On other systems all real time counts.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -27,14 +28,14 @@ impl Thread {
     }
 }
 
-/// Measures in laps, so a suspended process is charged at most one.
+/// Measures time in short laps, so that suspending the process costs it at most one lap.
 #[derive(Default)]
 pub(crate) struct Stopwatch {
     cpu: Duration,
 }
 
 impl Stopwatch {
-    /// How much of the `lap` that has just passed counts for a thread.
+    /// Returns how much of the `lap` that has just passed is charged to `thread`.
     pub(crate) fn lap(&mut self, thread: &Thread, lap: Duration) -> Duration {
         self.charge(Usage::read(&thread.0), lap)
     }
@@ -53,7 +54,7 @@ impl Stopwatch {
     }
 }
 
-/// Receives a message, unless this process runs or sleeps for `limit` first.
+/// Receives a message, or times out once this process has run or slept for `limit`.
 pub(crate) fn recv_within<T>(messages: &Receiver<T>, limit: Duration) -> Option<T> {
     let mut stopwatch = Stopwatch::default();
     let mut elapsed = Duration::ZERO;
@@ -87,12 +88,12 @@ pub(crate) fn cpu_of_children() -> Option<Duration> {
     cpu_at(&fields(&fs::read_to_string("/proc/self/stat").ok()?)?, 13)
 }
 
-/// See `proc_pid_stat(5)`. The first is the state.
+/// Splits a `stat` file into the fields after the command name, starting with the state. See `proc_pid_stat(5)`.
 fn fields(stat: &str) -> Option<Vec<&str>> {
     Some(stat.rsplit_once(')')?.1.split_whitespace().collect())
 }
 
-/// The sum of a user time and the system time after it, which are in hundredths of a second.
+/// Adds the user time at index `user` and the system time that follows it. Both are in hundredths of a second.
 fn cpu_at(fields: &[&str], user: usize) -> Option<Duration> {
     let ticks = |field: usize| fields.get(field)?.parse::<u64>().ok();
     Some(Duration::from_millis(10 * (ticks(user)? + ticks(user + 1)?)))
@@ -102,7 +103,7 @@ const LAP: Duration = Duration::from_millis(250);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Usage {
-    /// It runs, or waits for a processor or a disk.
+    /// Whether the thread is running, or waiting for a processor or a disk.
     is_busy: bool,
     cpu: Duration,
 }
