@@ -1,4 +1,4 @@
-//! The Raft metrics of a member, reported through the `metrics` facade. docs/operate/cluster.md has the table.
+//! The Raft metrics of a member, reported through the `metrics` facade. docs/operate/monitoring.md has the table.
 
 use std::collections::BTreeMap;
 

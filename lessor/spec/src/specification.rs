@@ -1,4 +1,4 @@
-//! The model of a member, based on docs/reference/semantics.md and docs/use/embedding.md. It receives the member's
+//! The model of a member, based on docs/reference/semantics.md and docs/use/own-log.md. It receives the member's
 //! inputs, and derives the outputs that are required or allowed.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -19,7 +19,8 @@ pub(crate) fn unimplemented(path: &str) -> Status {
     ];
     let name = path.to_lowercase();
     let alternative = alternatives.iter().find(|(word, _)| name.contains(word));
-    let alternative = alternative.map_or("docs/reference/etcd-compatibility.md lists the methods", |(_, it)| it);
+    let alternative =
+        alternative.map_or("docs/reference/etcd-compatibility.md lists the methods", |(_, it)| it);
     Status::unimplemented(format!("lessor-server does not implement {path}; {alternative}"))
 }
 

@@ -260,7 +260,8 @@ impl Watches {
 }
 
 impl Watch {
-    /// A watch from a future revision is not: progress would make its client resume too early.
+    /// Whether the watch has seen exactly the events up to this revision. A watch from a future revision has not, because a
+    /// progress notification would make its client resume too early.
     fn is_at(&self, revision: i64) -> bool {
         self.next == revision + 1
     }

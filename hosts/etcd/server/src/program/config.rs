@@ -19,6 +19,8 @@ use crate::data_dir::{DataDir, FORCED, STORE};
 use crate::limits::{MAX_REQUEST_BYTES, MAX_STREAMS_PER_CONNECTION};
 use crate::url::Url;
 
+const MIN_PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
+
 const MIN_QUOTA: u64 = 1 << 20;
 
 /// Builds the configuration from the flags. Adds what the operator should know to `warnings`.
