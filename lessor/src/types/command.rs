@@ -50,26 +50,26 @@ pub enum Command {
     },
     /// Records how much of its TTL each lease had left. Unknown leases are ignored.
     Checkpoint {
-        /// The core proposes at most [`Checkpoint::MAX_BATCH`] per batch.
+        /// The checkpoints. The core proposes at most [`Checkpoint::MAX_BATCH`] per batch.
         checkpoints: Vec<Checkpoint>,
     },
     /// Executes a host command.
     Host(Box<HostCommand>),
 }
 
-/// A command of the host's own, such as "put this key under that lease".
+/// A command that the host defines, such as "put this key under that lease".
 ///
-/// It takes its place in the log among all others. The host's state changes in the same transaction as the leases and
-/// items ([`Change::Host`](crate::Change::Host)), so after a crash both are there or neither.
+/// It is ordered in the log with all other commands. The host's state changes in the same transaction as the leases and
+/// items ([`Change::Host`](crate::Change::Host)), so a crash preserves both changes or neither.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct HostCommand {
-    /// The lease that then holds the items. If it does not exist, the whole command is rejected. With `None` no lease
-    /// holds them any more.
+    /// The lease to attach the items to. If it does not exist, the whole command is rejected. With `None` the items are
+    /// detached from their leases.
     pub lease: Option<LeaseId>,
     /// The keys that the command writes or deletes, in any order. An item that another lease holds moves.
     pub items: Vec<Item>,
-    /// What to do with them. Only the host understands it.
+    /// The operation to perform on those keys. It is opaque to the engine; only the host decodes it.
     pub payload: Vec<u8>,
 }
 
@@ -84,7 +84,7 @@ pub struct Checkpoint {
 }
 
 impl Command {
-    /// The lease that it grants or revokes.
+    /// Returns the lease that this command grants or revokes.
     pub(crate) fn decides_on(&self) -> Option<LeaseId> {
         match self {
             Self::Grant { id, .. } | Self::Revoke { id } => Some(*id),
@@ -104,8 +104,8 @@ impl Checkpoint {
 
 /// Every way to change a [`Lessor`](crate::Lessor), as data, to record and to replay.
 ///
-/// [`Lessor::handle_input`](crate::Lessor::handle_input) takes it. The methods of the same names are the same calls
-/// with typed responses.
+/// Pass an input to [`Lessor::handle_input`](crate::Lessor::handle_input). Each variant stands for the method that it
+/// links to.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(rename_all = "kebab-case"))]

@@ -88,7 +88,7 @@ pub(crate) const fn mix(hash: u64, word: u64) -> u64 {
 mod tests {
     use super::*;
 
-    /// The first numbers that `SplitMix64` gives from 1234567, as its authors' C code does.
+    /// The first outputs of `SplitMix64` for the seed 1234567 match those of its authors' C code.
     #[test]
     fn round_matches_splitmix64() {
         let state =

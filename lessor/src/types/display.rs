@@ -96,5 +96,5 @@ fn list<T: Display>(words: &[T], nothing: &'static str) -> impl Display {
     })
 }
 
-/// How many of a list are shown.
+/// The maximum number of list elements that are shown.
 const SHOWN: usize = 6;

@@ -40,7 +40,7 @@ pub enum Effect {
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(transparent))]
 pub struct ExpiredBatch {
-    /// Their IDs, at most half of [`Config::revoke_rate`](crate::Config::revoke_rate).
+    /// The lease IDs: at most half of [`Config::revoke_rate`](crate::Config::revoke_rate), or one at a rate of 1.
     pub leases: Vec<LeaseId>,
 }
 

@@ -52,7 +52,7 @@ impl From<LeaseId> for i64 {
     }
 }
 
-/// The number in decimal digits, as it is displayed.
+/// Parses a decimal number, the form in which an ID is displayed.
 impl FromStr for LeaseId {
     type Err = ParseError;
 
@@ -61,7 +61,7 @@ impl FromStr for LeaseId {
     }
 }
 
-/// The number in decimal digits.
+/// Formats the ID as a decimal number.
 impl fmt::Display for LeaseId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(&self.0, f)
@@ -163,7 +163,7 @@ fn millis_of_seconds(text: &str) -> Option<u64> {
     digits(seconds)?.checked_mul(1_000)?.checked_add(digits(decimals)? * unit)
 }
 
-/// A number of nothing but digits; the standard library takes a sign as well.
+/// Parses a number that consists only of digits. `str::parse` alone would also accept a plus sign.
 fn digits(text: &str) -> Option<u64> {
     if text.starts_with('+') { None } else { text.parse().ok() }
 }
@@ -189,10 +189,10 @@ impl fmt::Debug for Ttl {
 #[cfg_attr(feature = "serde", serde(from = "Vec<u8>", into = "Vec<u8>"))]
 pub struct Item(Key);
 
-/// Canonical: equal keys use the same variant.
+/// The bytes of an item. The representation is canonical: equal keys use the same variant.
 #[derive(Clone, PartialEq, Eq)]
 enum Key {
-    /// Zero-padded.
+    /// An inline key, padded with zeros.
     Short {
         length: u8,
         bytes: [u8; SHORT],
@@ -240,7 +240,7 @@ impl Item {
     }
 }
 
-/// By key.
+/// Orders items by their keys.
 impl Ord for Item {
     fn cmp(&self, other: &Self) -> Ordering {
         match (self.words(), other.words()) {
@@ -320,7 +320,7 @@ impl fmt::Display for Item {
             return f.write_str(plain);
         }
         for chunk in self.key().utf8_chunks() {
-            // Quotes are no trouble outside of a literal, so they stay as they are.
+            // Quotes need no escaping outside a literal, so they are written as they are.
             for part in chunk.valid().split_inclusive(QUOTES) {
                 let plain = part.trim_end_matches(QUOTES);
                 write!(f, "{}{}", plain.escape_debug(), &part[plain.len()..])?;

@@ -12,10 +12,10 @@ pub enum LeaseOrder {
     Id,
     /// By expiry, then by ID (etcd: `Leases`); by ID on a member that is not primary.
     ///
-    /// Each renew moves its lease to the end. So paging may continue for as long as leases are renewed;
-    /// [`ExpiryUntil`](Self::ExpiryUntil) ends.
+    /// Each renew moves its lease to a later position, so paging may never end while leases are being renewed. Paging
+    /// with [`ExpiryUntil`](Self::ExpiryUntil) always ends.
     Expiry,
-    /// The same, but only leases that expire at this instant or before. Empty on a member that is not primary.
+    /// As `Expiry`, but only the leases that expire at or before this instant. Empty on a member that is not primary.
     ///
     /// Paging ends, because sooner or later each renewed lease expires after the instant. To see all leases, start with
     /// the expiry of the first one plus the longest TTL. A lease that is renewed meanwhile is shown again if it still

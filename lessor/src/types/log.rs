@@ -50,7 +50,7 @@ impl fmt::Display for Term {
 #[cfg_attr(feature = "serde", serde(transparent))]
 pub struct MemberId(pub u64);
 
-/// The number in decimal digits, as it is displayed.
+/// Parses a decimal number, the form in which an ID is displayed.
 impl FromStr for MemberId {
     type Err = ParseError;
 
@@ -74,7 +74,7 @@ impl fmt::Display for MemberId {
 pub struct Proposal {
     /// The term in which it was proposed.
     pub term: Term,
-    /// Its number within the term, rising.
+    /// The proposal's sequence number, which increases within the term.
     pub sequence: u64,
     /// The command to apply.
     pub command: Command,
@@ -99,7 +99,7 @@ pub struct Entry {
 }
 
 impl Entry {
-    /// The lease that it grants or revokes.
+    /// Returns the lease that this entry grants or revokes.
     pub(crate) fn decides_on(&self) -> Option<LeaseId> {
         self.proposal.as_ref()?.command.decides_on()
     }

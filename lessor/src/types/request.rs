@@ -94,7 +94,7 @@ pub enum Request {
         /// The item.
         item: Item,
     },
-    /// Become the primary. A primary extends all leases.
+    /// Become the primary. A member that is the primary already extends all leases.
     Promote,
     /// Stop being the primary.
     Demote,
@@ -103,7 +103,7 @@ pub enum Request {
 }
 
 impl Request {
-    /// The lease that it is about, if it names one.
+    /// Returns the lease that this request refers to, if it names one.
     #[must_use]
     pub fn lease(&self) -> Option<LeaseId> {
         match self {
@@ -122,7 +122,7 @@ impl Request {
         }
     }
 
-    /// Whether it takes a command in the log.
+    /// Whether this request is a write, which is proposed to the log as a command.
     #[cfg(feature = "tokio")]
     pub(crate) fn is_change(&self) -> bool {
         match self {
@@ -226,7 +226,7 @@ pub enum RequestError {
     Refused(Error),
     /// This member is not the primary. Nothing was done.
     NotPrimary {
-        /// The member that probably is.
+        /// The member that is probably the primary, if it is known.
         leader: Option<MemberId>,
     },
     /// The request may have been applied, or may still be: leadership was lost, or no response came within
@@ -267,7 +267,7 @@ impl From<Error> for RequestError {
     }
 }
 
-/// The rejection of a request that no member would propose.
+/// Returns the error for a request that is invalid in any state, so that no member would propose it.
 pub(crate) fn refusal(request: &Request) -> Option<Error> {
     let has_empty = |items: &[Item]| items.iter().any(|item| item.key().is_empty());
     match request {

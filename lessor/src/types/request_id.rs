@@ -5,16 +5,16 @@ use core::fmt;
 use crate::LeaseId;
 use crate::types::digest::mix;
 
-/// Identifies one request for a lease, so that it can be repeated safely. The caller chooses a unique number, ideally
-/// 64 random bits, and keeps it until the response is known. The ID of the lease follows from it.
+/// The idempotency key of a grant, which makes the grant safe to retry. The caller chooses a unique number, ideally 64
+/// random bits, and keeps it until the response is known. The lease's ID is derived from that number.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(transparent))]
 pub struct RequestId(pub u64);
 
 impl RequestId {
-    /// The ID of its lease: positive, and the same on every member and in every version. The probability that two of a
-    /// million random request IDs share a lease ID is below one in ten million.
+    /// Returns the ID of this request's lease: positive, and the same on every member and in every version. The
+    /// probability that two of a million random request IDs share a lease ID is below one in ten million.
     #[must_use]
     pub const fn lease(self) -> LeaseId {
         let mut number = mix(APART, self.0);
@@ -33,14 +33,14 @@ impl From<u64> for RequestId {
     }
 }
 
-/// The number.
+/// Formats the request ID as a decimal number.
 impl fmt::Display for RequestId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(&self.0, f)
     }
 }
 
-/// Keeps these IDs apart from those that members pick, which follow from a salt, often 0.
+/// Separates the lease IDs of requests from the IDs that members pick, which derive from a salt that is often 0.
 const APART: u64 = 0x7265_7175_6573_7473;
 
 #[cfg(test)]

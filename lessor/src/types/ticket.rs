@@ -8,7 +8,7 @@ use core::fmt;
 #[cfg_attr(feature = "serde", serde(transparent))]
 pub struct Ticket(pub u64);
 
-/// The number.
+/// Formats the ticket as a decimal number.
 impl fmt::Display for Ticket {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(&self.0, f)

@@ -23,7 +23,7 @@ use core::time::Duration;
 pub struct Instant(u64);
 
 impl Instant {
-    /// Where clocks stop, so that a saturated deadline is never due.
+    /// The latest instant that a clock can reach, so that a deadline that saturated at `MAX` is never due.
     pub(crate) const LAST: Self = Self::from_nanos(u64::MAX - 1);
     /// The host's epoch.
     pub const ZERO: Self = Self(0);

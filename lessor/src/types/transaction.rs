@@ -9,9 +9,9 @@ use crate::{Digest, HostCommand, LogIndex, RangeDelete, Write};
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Transaction {
-    /// The log index of the store before it. A store at a different index rejects it.
+    /// The store's applied index before this transaction. A store at a different index rejects the transaction.
     pub after: LogIndex,
-    /// The log index of the store after it.
+    /// The store's applied index after this transaction.
     pub applied: LogIndex,
     /// The digest of the resulting state, to detect corruption.
     pub digest: Digest,
