@@ -31,13 +31,13 @@ impl Lessor {
     ///
     /// Between the calls a host may do everything except apply: renew, let time pass, promote, demote, look up leases.
     /// Items, [`lease_of`](Self::lease_of), the [digest](Self::digest) and the [snapshot](Self::snapshot) then show a
-    /// command that is half done. The writes of all chunks belong into one transaction, with the log index of the
+    /// command that is partly applied. The writes of all chunks belong in one transaction, with the log index of the
     /// command.
     ///
     /// # Errors
     ///
-    /// Those of [`apply`](Self::apply). Then nothing was begun. If a claim has more items than one chunk,
-    /// [`resume_apply`](Self::resume_apply) may reject it, because another lease may hold its last item.
+    /// The same errors as [`apply`](Self::apply), in which case nothing has changed. If a claim has more items than one
+    /// chunk, [`resume_apply`](Self::resume_apply) may still reject it, because another lease may hold a later item.
     ///
     /// # Panics
     ///
@@ -89,7 +89,7 @@ impl Lessor {
     ///
     /// # Errors
     ///
-    /// [`Error::ItemHeld`] for a claim. Then the command is over and has changed nothing.
+    /// [`Error::ItemHeld`] for a claim. The claim is then finished and has changed nothing.
     pub fn resume_apply(&mut self, now: Instant) -> Result<bool, Error> {
         self.set_clock(now);
         self.moved_from.clear();

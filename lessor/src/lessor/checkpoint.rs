@@ -55,8 +55,8 @@ impl Lessor {
         }
     }
 
-    /// Call before applying `checkpoints` if no others can follow them: whatever else is counted as in flight for
-    /// these leases was lost.
+    /// Resets the in-flight counts of these leases. Call it before applying `checkpoints` if no other checkpoint can
+    /// follow them, because any other proposal that is still counted was then lost.
     pub(crate) fn clear_in_flight(&mut self, checkpoints: &[Checkpoint]) {
         for checkpoint in checkpoints {
             let row = self.table.find(checkpoint.id).map(|slot| self.table.row_mut(slot));

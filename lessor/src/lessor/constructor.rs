@@ -39,7 +39,7 @@ impl Lessor {
 }
 
 const HALF_SECOND: Duration = Duration::from_millis(500);
-/// etcd: at each tick of half a second 500 batches (`leaseCheckpointRate` / 2).
+/// The rate limit for checkpoints: 500 batches per half second (etcd: `leaseCheckpointRate` / 2 per tick).
 const CHECKPOINTS_PER_WINDOW: usize = 500 * Checkpoint::MAX_BATCH;
 /// The minimum interval; zero would cause a busy loop.
 const SHORTEST_INTERVAL: Duration = Duration::from_millis(1);

@@ -48,7 +48,7 @@ impl Lessor {
         limit: usize,
         belongs: impl Fn(&K) -> bool,
     ) -> Vec<Lease> {
-        // The greatest of the first `limit` is on top, so most leases cost one comparison.
+        // A max-heap of the `limit` smallest keys so far, so most leases cost only one comparison with its top.
         let mut first: BinaryHeap<(K, u32)> = BinaryHeap::new();
         for (slot, row) in (0_u32..).zip(self.table.rows()) {
             let key = K::of(row);
@@ -96,7 +96,7 @@ impl Lessor {
         order == LeaseOrder::Id || !self.primary
     }
 
-    /// Whether the order by expiry is to be kept.
+    /// Whether a listing has used the expiry order recently enough to keep it.
     pub(super) fn is_listed_by_expiry(&self) -> bool {
         self.now.saturating_since(self.listed_by_expiry) < ORDER_IDLE_TIMEOUT
     }

@@ -1,8 +1,7 @@
 //! The lease state machine. etcd: `server/lease/lessor.go`.
 //!
-//! Everything comes in as a call with the host's clock, everything goes out as an [`Effect`]. A
-//! primary has exactly one deadline for each lease, a
-//! member that is not primary has none.
+//! Every input is a call that carries the host's time, and every output is an [`Effect`]. A primary has exactly one
+//! deadline for each lease; a member that is not primary has none.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -94,7 +93,7 @@ impl Lessor {
     ///
     /// # Errors
     ///
-    /// Those of [`apply`](Self::apply).
+    /// The same errors as [`apply`](Self::apply).
     pub fn handle_input(&mut self, now: Instant, input: Input) -> Result<(), Error> {
         match input {
             Input::Apply(command) => return self.apply(now, command),
@@ -148,8 +147,8 @@ impl Lessor {
         }
     }
 
-    /// Extends a lease to `now` + TTL and returns its TTL, if the renew need not wait: the common case. Otherwise it
-    /// does nothing, and [`renew`](Self::renew) answers when and how it must.
+    /// Extends a lease to `now` + TTL and returns its TTL, if the renew need not wait, which is the common case.
+    /// Otherwise it does nothing and returns `None`, and the host must call [`renew`](Self::renew) instead.
     ///
     /// This fast path emits no effect, so it takes half the time.
     pub fn try_renew(&mut self, now: Instant, id: LeaseId) -> Option<Ttl> {
@@ -158,8 +157,8 @@ impl Lessor {
         self.try_extend(slot)
     }
 
-    /// Touches only the row, and the expiry index if there is one. Inlined: a call would add 10% to a renew's
-    /// instructions.
+    /// The fast path of a renew. It touches only the row, and the expiry index if there is one. It is inlined because a
+    /// call would add 10% to a renew's instructions.
     #[inline(always)]
     fn try_extend(&mut self, slot: u32) -> Option<Ttl> {
         let row = self.table.row(slot);
@@ -470,7 +469,7 @@ impl Lessor {
         self.is_expired_at(self.now, id)
     }
 
-    /// The same at a time that this lessor may not have seen yet.
+    /// Whether a lease has expired at `now`, which may be later than this lessor's clock.
     pub(crate) fn is_expired_at(&self, now: Instant, id: LeaseId) -> bool {
         self.table.find(id).is_some_and(|slot| self.table.row(slot).is_expired(now.max(self.now)))
     }
@@ -587,7 +586,7 @@ impl Lessor {
         u32::try_from(self.table.len()).expect("fewer than 2^32 leases")
     }
 
-    /// The clock never goes back, and never reaches `Instant::MAX`, where deadlines saturate.
+    /// Advances the clock. It never goes back, and never reaches `Instant::MAX`, where deadlines saturate.
     fn set_clock(&mut self, now: Instant) {
         self.now = self.now.max(now.min(Instant::LAST));
     }

@@ -20,7 +20,7 @@ impl RateLimit {
         Self { limit, window, log: VecDeque::new(), taken: 0 }
     }
 
-    /// How many may be emitted at `now`.
+    /// Returns how many more emissions the limit allows at `now`.
     pub(crate) fn capacity(&mut self, now: Instant) -> usize {
         while let Some(&(at, count)) = self.log.front()
             && at.saturating_add(self.window) <= now
@@ -41,7 +41,7 @@ impl RateLimit {
         self.log.push_back((now, count));
     }
 
-    /// When capacity returns, if it is exhausted.
+    /// Returns the time at which capacity becomes available again, if it is exhausted now.
     pub(crate) fn free_at(&self) -> Option<Instant> {
         let &(oldest, _) = self.log.front()?;
         (self.taken == self.limit).then(|| oldest.saturating_add(self.window))

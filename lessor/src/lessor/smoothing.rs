@@ -26,9 +26,9 @@ use core::time::Duration;
 use super::timer::due::{Due, sort};
 use crate::Instant;
 
-/// Whether more than `target` leases may be due within one second. If not, none needs a delay and the sort is skipped.
-/// Uses a histogram of 1/16 s buckets from `start`, which separates leases due whole seconds after it exactly, however
-/// many there are.
+/// Whether more than `target` leases may be due within one second. If not, no lease needs a delay and the sort is
+/// skipped. It uses a histogram of 1/16 s buckets from `start`, so the count is exact for leases that are due a whole
+/// number of seconds after `start`, however many there are.
 pub(crate) fn may_pile_up(
     start: Instant,
     dues: impl Iterator<Item = Instant>,
@@ -246,7 +246,7 @@ mod tests {
         prop_oneof![4 => piled_time(), 1 => any::<u64>(), 1 => Just(u64::MAX)]
     }
 
-    /// A few instants that many share, or any within some seconds.
+    /// Generates either one of a few instants that many leases share, or any instant in the first nine seconds.
     fn piled_time() -> impl Strategy<Value = u64> {
         prop_oneof![(0_u64..4).prop_map(|second| second * 1_000_000_000), 0_u64..9_000_000_000]
     }

@@ -4,7 +4,7 @@ use super::table::Table;
 use super::timer::due::{Due, Source};
 use crate::{Instant, LeaseId};
 
-/// The expiries as the deadline queue sees them: a renew has moved them later.
+/// The table as the expiry wheel sees it: a renew may have postponed a deadline since it was armed.
 pub(super) struct Expiries<'a>(pub(super) &'a Table);
 
 impl Source for Expiries<'_> {
@@ -21,7 +21,7 @@ impl Source for Expiries<'_> {
     }
 }
 
-/// The checkpoints as the deadline queue sees them: they are due when they were armed for.
+/// The table as the checkpoint wheel sees it: a deadline is never postponed, so it is due at its armed time.
 pub(super) struct Checkpoints<'a>(pub(super) &'a Table);
 
 impl Source for Checkpoints<'_> {

@@ -6,8 +6,8 @@ use crate::{Item, LeaseId};
 
 /// A hash function that is unpredictable without its key.
 ///
-/// IDs, and items with short keys, take a fifth of the instructions of SipHash. First each of their words is multiplied
-/// by a secret number of 128 bits of its own, and all are added to another. The upper halves of two such sums are
+/// Hashing an ID or a short key takes a fifth of the instructions of SipHash. Each input word is multiplied by its own
+/// secret 128-bit factor, and the products are added to a secret summand. The upper halves of two such sums are
 /// independent of each other, whatever the words are (Dietzfelbinger 1996; Lemire and Kaser 2014). So an attacker
 /// without the key cannot pick IDs or keys that share a bucket.
 ///
@@ -33,7 +33,7 @@ impl KeyedHash {
         self.of_words([id.get().cast_unsigned()])
     }
 
-    /// 32 bits, stored with each item so that the table can grow without reading keys.
+    /// Returns a 32-bit hash, which is stored with each item so that the table can grow without reading keys.
     pub(crate) fn of_item(&self, item: &Item) -> u32 {
         let hash = match item.words() {
             Some(words) => self.of_words(words),
@@ -68,7 +68,7 @@ mod tests {
     const BUCKETS: usize = 1 << 12;
     const TAGS: usize = 1 << 7;
 
-    /// How many times more pairs of these IDs share a bucket, and a tag, than by chance.
+    /// Returns the number of ID pairs that share a bucket, and that share a tag, each relative to pure chance.
     fn pairs(key: u128, ids: &[i64]) -> [f64; 2] {
         let hash = KeyedHash::new(key);
         let mut buckets = vec![0.0; BUCKETS];
@@ -85,13 +85,13 @@ mod tests {
         })
     }
 
-    /// Of 40,000 patterns and keys, none had more than 1.1 times as many pairs. Of 20,000, none needed more than 2.23
-    /// steps, which is also the most for random numbers.
+    /// Whether the IDs hash evenly. The thresholds leave a margin over measured values: at most 1.1 times the expected
+    /// pairs in 40,000 patterns and keys, and at most 2.23 probes in 20,000, which is also the maximum for random IDs.
     fn is_spread(key: u128, ids: &[i64]) -> bool {
         pairs(key, ids).iter().all(|pairs| *pairs < 1.25) && steps(key, ids) < 2.5
     }
 
-    /// The probes needed to find one of these IDs in a full index.
+    /// Returns the mean number of probes needed to find one of these IDs in a full index.
     fn steps(key: u128, ids: &[i64]) -> f64 {
         let hash = KeyedHash::new(key);
         let mut taken = vec![false; BUCKETS];

@@ -1,8 +1,8 @@
 //! Finds the row of a lease by the hash of its ID.
 //!
-//! Open addressing with linear probing, over words of four bytes. A word is the slot of a lease and, in the bits that
-//! are left, a part of its hash. So a lookup reads one cache line here, and then hardly ever a wrong row. `hashbrown`
-//! reads two, and with a million leases a renew takes 1.4 times as long over it.
+//! The index uses open addressing with linear probing, over words of four bytes. A word holds the slot of a lease and,
+//! in the remaining bits, a part of its hash. So a lookup reads one cache line of the index, and rarely a wrong row.
+//! `hashbrown` reads two cache lines, which makes a renew take 1.4 times as long with a million leases.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -89,7 +89,7 @@ impl Index {
         self.used += 1;
     }
 
-    /// A lease moves to another slot.
+    /// Updates the entry of a lease that moves to the slot `to`.
     pub(crate) fn rename(&mut self, Found { at, .. }: Found, to: u32) {
         let word = &mut self.words[at as usize];
         *word = *word & !self.slots | (to + 1);

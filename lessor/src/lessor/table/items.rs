@@ -26,7 +26,7 @@ impl Default for Items {
 }
 
 impl Items {
-    /// `items` must be sorted.
+    /// Builds the inline or slice representation. `items` must be sorted.
     fn few(mut items: Vec<Item>) -> Self {
         match items.pop() {
             Some(item) if items.is_empty() => Self::One(item),

@@ -30,7 +30,7 @@ pub(super) mod row;
 pub(crate) struct Table {
     rows: Vec<Row>,
     index: Index,
-    /// By item: the other direction of `Cold::items`.
+    /// The holder of each item: the reverse index of `Cold::items`.
     holders: HashTable<Held>,
     hash: KeyedHash,
     /// Built by the first listing by ID.
@@ -173,11 +173,11 @@ impl Table {
         Some(self.insert_at(vacant, id, ttl, expiry))
     }
 
-    /// Where a new lease belongs; `None` if its ID is there already.
+    /// Returns the free index entry for a new lease, or `None` if its ID is in use.
     #[inline]
     pub(crate) fn vacancy(&mut self, id: LeaseId) -> Option<Vacant> {
         if !self.index.has_room() {
-            // Enough that tombstones do not refill it soon, but at most double the size.
+            // Leave enough room that tombstones do not soon refill the index, but at most double its size.
             self.index_rows(self.rows.len() + self.rows.len() / 8 * 7 + 1);
         }
         self.found(id).err()
@@ -206,7 +206,7 @@ impl Table {
         slot
     }
 
-    /// Where a lease is, or where it would be.
+    /// Returns the index entry of a lease, or the vacancy where it would be inserted.
     #[inline]
     pub(crate) fn found(&self, id: LeaseId) -> Result<Found, Vacant> {
         let is_it = |slot| self.rows.get(slot as usize).is_some_and(|row| row.id == id);
@@ -223,7 +223,7 @@ impl Table {
         self.index = index;
     }
 
-    /// Removes a lease; the last one, if it is another, takes its slot.
+    /// Removes a lease, and moves the last lease of the table into its slot.
     pub(crate) fn swap_remove(&mut self, found: Found) -> Row {
         let slot = found.slot;
         let last = u32::try_from(self.rows.len() - 1).expect("fewer than 2^32 leases");
@@ -264,7 +264,7 @@ impl Table {
         holder
     }
 
-    /// Gives an item to a lease, and returns the one that held it until now.
+    /// Attaches an item to a lease, and returns the item's previous holder.
     pub(crate) fn attach(&mut self, slot: u32, item: &Item) -> Option<LeaseId> {
         let hash = self.hash.of_item(item);
         let before = self.holder_by(hash, item);
@@ -372,7 +372,7 @@ impl Table {
     }
 }
 
-/// The hash table uses both the high and the low bits.
+/// Spreads a 32-bit hash over 64 bits, because the hash table uses both the high and the low bits.
 fn spread_out(hash: u32) -> u64 {
     u64::from(hash).wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }

@@ -59,7 +59,7 @@ impl<K: Key> Order<K> {
         end > 0
     }
 
-    /// Whether it covers all `rows` rows.
+    /// Whether the order covers all `rows` rows.
     pub(crate) fn is_complete(&self, rows: usize) -> bool {
         self.rows == rows
     }
@@ -100,7 +100,7 @@ impl<K: Key> Order<K> {
         self.keys.range((from, Bound::Unbounded)).copied()
     }
 
-    /// Panics unless it holds the keys of its rows and no others.
+    /// Panics unless the order holds exactly the keys of the rows that it covers.
     pub(crate) fn check(&self, rows: &[Row]) {
         let held = self.keys.len();
         let taken = self.rows;

@@ -31,7 +31,7 @@ pub(crate) struct Cold {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Renewing {
     pub(crate) in_flight: InFlight,
-    /// In the order of their arrival. Any renew that is queued after a timely one is timely too.
+    /// The waiting renews, in the order of their arrival. Any renew that is queued after a timely one is timely too.
     pub(crate) waiting: Vec<WaitingRenew>,
 }
 
@@ -44,7 +44,7 @@ pub(crate) struct WaitingRenew {
 }
 
 impl Row {
-    /// When it expires on this member's clock; [`Instant::MAX`] on a member that is not primary.
+    /// When the lease expires on this member's clock; [`Instant::MAX`] on a member that is not primary.
     pub(crate) fn expiry(&self) -> Instant {
         self.expiry
     }
@@ -83,7 +83,7 @@ impl Row {
         last.is_some_and(|renew| renew.is_timely)
     }
 
-    /// Whether it waits for its revoke.
+    /// Whether the lease has expired and waits for its revoke.
     pub(crate) fn is_expired(&self, now: Instant) -> bool {
         self.expiry <= now && !self.is_kept()
     }

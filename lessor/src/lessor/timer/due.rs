@@ -39,7 +39,7 @@ pub(crate) trait Source {
     /// The current slot of the lease in `due`.
     fn slot(&self, due: &Due) -> u32;
 
-    /// The earliest instant at which the deadline may really fire; later than armed if it has moved.
+    /// The earliest instant at which the deadline may fire. It is later than the armed time if it was postponed.
     fn due(&self, slot: u32) -> Instant;
 }
 

@@ -14,7 +14,7 @@ use crate::recording::state as record;
 /// Deadlines with their slots.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Front {
-    /// Earliest last. Removed entries have the slot [`TOMBSTONE`].
+    /// The sorted bucket, with the earliest deadline last. Removed entries have the slot [`TOMBSTONE`].
     bucket: Vec<Due>,
     /// Deadlines armed since the sort, by time and rank.
     late: BTreeMap<(Instant, u64), u32>,
@@ -26,7 +26,7 @@ impl Front {
         self.bucket.is_empty()
     }
 
-    /// Adds to the next bucket, which must be [sorted](Self::sort) before all else.
+    /// Adds a deadline to the next bucket, which must be [sorted](Self::sort) before any other call.
     pub(crate) fn gather(&mut self, due: Due) {
         self.bucket.push(due);
     }

@@ -41,7 +41,7 @@ struct Level {
     heads: [u32; BUCKETS],
 }
 
-/// Where a deadline of a tick belongs.
+/// The place in the wheel where a deadline belongs.
 enum Position {
     Front,
     Bucket { level: usize, bucket: usize },
@@ -93,7 +93,7 @@ impl Wheel {
         let Some(&node) = self.nodes.get(from as usize) else { return };
         match node.next {
             IDLE => return,
-            // Its slot is resolved when it fires.
+            // The front keeps the old slot, and looks up the new one when the deadline fires.
             FRONT => {}
             _ => {
                 if node.next != NIL {
@@ -336,7 +336,7 @@ impl Wheel {
         }
     }
 
-    /// `None` if a bucket number is out of range.
+    /// Restores a wheel from its record, or returns `None` if a bucket number is out of range.
     pub(crate) fn from_record(record: record::Wheel) -> Option<Self> {
         let mut levels = Self::new().levels;
         for (level, saved) in levels.iter_mut().zip(record.levels) {
@@ -425,7 +425,7 @@ mod tests {
         assert_eq!(popped, [3, 1, 4, 0, 2]);
     }
 
-    /// Otherwise all deadlines would be sorted, and moving one would not be O(1).
+    /// If later buckets were in the front too, all deadlines would be sorted, and moving one would not be O(1).
     #[test]
     fn only_current_bucket_is_near() {
         let rows = vec![row(1, 1), row(2, 600_000_000), row(3, 60_000_000_000)];
@@ -501,7 +501,7 @@ mod tests {
         Clear(u32),
         /// The last lease moves into the slot of a removed one.
         Remove(u32),
-        /// Advances time and pops at most this many.
+        /// Advances time and pops at most this many deadlines.
         Pass(u64, usize),
         Advance(u64),
     }
@@ -549,7 +549,7 @@ mod tests {
         }
     }
 
-    /// As the lessor does it.
+    /// Advances the wheel and then pops a due deadline, as the lessor does.
     fn pop_due(wheel: &mut Wheel, now: Instant, rows: &Vec<Row>) -> Option<u32> {
         wheel.advance(now, rows);
         wheel.pop_due(now, rows)
@@ -559,7 +559,7 @@ mod tests {
         Row { id: LeaseId::new(id).unwrap(), due: Instant::from_nanos(due) }
     }
 
-    /// The wheel, its owner, and the deadlines in a map that is searched from end to end.
+    /// The wheel, its rows, and a model that keeps the deadlines in a map and searches them linearly.
     struct Both {
         wheel: Wheel,
         rows: Vec<Row>,
@@ -632,7 +632,7 @@ mod tests {
             slot.checked_rem(u32::try_from(self.rows.len()).unwrap())
         }
 
-        /// Never reaches the end, where a deadline would be due that must not come.
+        /// Advances the clock, but never to `Instant::MAX`, where saturated deadlines would wrongly become due.
         fn pass(&mut self, span: u64) {
             self.now = self.now.saturating_add(span).min(u64::MAX - 1);
         }
@@ -644,7 +644,7 @@ mod tests {
             self.model.insert(self.rows[slot as usize].id, at);
         }
 
-        /// As the lessor does it.
+        /// Removes a lease and moves the last one into its slot, as the lessor does.
         fn remove(&mut self, slot: u32) {
             self.wheel.clear(slot, &self.rows);
             let last = u32::try_from(self.rows.len() - 1).unwrap();
