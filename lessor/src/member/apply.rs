@@ -10,8 +10,8 @@ use crate::{
 };
 
 impl Member {
-    /// Takes committed entries, in the order of the log, and applies them. Entries that it has already are
-    /// ignored, so the log may repeat them.
+    /// Takes committed entries, in the order of the log, and applies them. Entries that the member has already received
+    /// are ignored, so the log may repeat them.
     ///
     /// At most [`Config::piece`](crate::Config::piece) entries or items are applied per call. While the member [is
     /// applying](Self::is_applying), call [`resume_apply`](Self::resume_apply), and feed other input between the calls.
@@ -62,7 +62,7 @@ impl Member {
                 continue;
             };
             if size > chunk_size {
-                // Keep its partial writes out of the commit of earlier entries.
+                // Keep this entry's partial writes out of the commit of earlier entries.
                 self.commit_applied(now, before);
                 before = self.applied();
             }

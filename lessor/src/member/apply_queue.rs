@@ -12,7 +12,8 @@ pub(super) struct ApplyQueue {
     backlog: VecDeque<Entry>,
     /// Term and sequence number of the partly applied proposal, at the index after `applied`.
     partial: Option<(Term, u64)>,
-    /// The leases that it or the backlog grants or revokes. Between entries, valid only after a refresh.
+    /// The leases that the partly applied entry or the backlog grants or revokes. Between entries, this is valid only
+    /// after `refresh_undecided`.
     undecided: BTreeSet<LeaseId>,
 }
 
@@ -46,14 +47,14 @@ impl ApplyQueue {
         self.backlog.pop_front()
     }
 
-    /// The entry that was taken needs more chunks. It grants or revokes `decides_on`.
+    /// Notes that the popped entry needs more chunks. That entry grants or revokes `decides_on`.
     pub(super) fn suspend(&mut self, term: Term, sequence: u64, decides_on: Option<LeaseId>) {
         self.partial = Some((term, sequence));
         self.refresh_undecided();
         self.undecided.extend(decides_on);
     }
 
-    /// The entry that was taken is fully applied.
+    /// Notes that the popped entry is fully applied.
     pub(super) fn advance(&mut self) {
         self.applied = self.applied.next();
         if self.partial.take().is_some() {

@@ -30,8 +30,9 @@ impl Member {
                 }
                 Effect::Expired(batch) => self.expired(batch),
                 Effect::Checkpoint(mut checkpoints) => {
-                    // Behind a revoke and a grant, it would apply to the new lease of that ID. The lessor tolerates the
-                    // loss. Even an empty proposal shows whether the grant was lost.
+                    // Drop the checkpoint of a lease with a grant in flight: after a revoke and that grant, it would
+                    // apply to the new lease of that ID. The lessor tolerates the loss. Even an empty proposal shows
+                    // whether the grant was lost.
                     let granting = self.proposals.grants();
                     checkpoints.retain(|checkpoint| !granting.contains(&checkpoint.id));
                     self.propose(Instant::MAX, Command::Checkpoint { checkpoints }, None);

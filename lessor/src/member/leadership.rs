@@ -14,7 +14,7 @@ pub(super) struct Leadership {
     leader: Option<MemberId>,
     /// The term that this member leads, and the last entry of earlier terms.
     leading: Option<(Term, LogIndex)>,
-    /// The last term from which it stepped down.
+    /// The last term from which this member stepped down.
     last_term: Option<Term>,
     /// Open promote and demote requests, by deadline.
     requests: VecDeque<RoleChange>,

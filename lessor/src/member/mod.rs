@@ -1,5 +1,5 @@
-//! The replicated host of a lessor, without its I/O: what etcd keeps in its server, and where many of its lease bugs
-//! arose. etcd: `server/etcdserver/{server,v3_server}.go`.
+//! The replication logic around a lessor, without I/O. etcd keeps this logic in its server, where many of its lease
+//! bugs arose. etcd: `server/etcdserver/{server,v3_server}.go`.
 //!
 //! The one invariant: a response is released only after the changes it reports are durable, and waits for nothing else.
 //! So a slow commit delays only the requests that depend on it.
@@ -104,7 +104,7 @@ pub struct Member {
     settings: Settings,
     /// The latest time that any input carried.
     now: Instant,
-    /// Leases due by then have expired, so no renew counts as older.
+    /// The time of the last `handle_timeout`. Leases due by then have expired, so no renew counts as received earlier.
     last_timeout: Instant,
     subscriber_hold: SubscriberHold,
     /// Applied changes that are in no transaction yet.
@@ -119,7 +119,7 @@ impl Member {
     ///
     /// # Errors
     ///
-    /// Those of [`handle_installed`](Self::handle_installed).
+    /// The same errors as [`handle_installed`](Self::handle_installed).
     pub fn handle_input(&mut self, now: Instant, input: MemberInput) -> Result<(), SnapshotError> {
         match input {
             MemberInput::Request { ticket, request } => self.request(now, ticket, request),
@@ -148,7 +148,7 @@ impl Member {
     /// A renew that arrives before its lease expires is in time, however late it is handled. `now` is the instant at
     /// which the request arrived. It may be earlier than the `now` of other calls, if the host was busy. If it is
     /// earlier than the last [`handle_timeout`](Self::handle_timeout), the time of that call counts instead. A renew
-    /// that arrives later waits for the revoke. Every other request is answered within
+    /// that arrives after its lease has expired waits for the revoke. Every other request is answered within
     /// [`Config::request_timeout`](crate::Config::request_timeout), if need be with [`RequestError::Unknown`].
     pub fn request(&mut self, now: Instant, ticket: Ticket, request: Request) {
         let received = now.max(self.last_timeout);
@@ -260,7 +260,7 @@ impl Member {
             self.abandon_renew(&read.request);
             self.fail(read.caller.ticket, RequestError::Unknown);
         }
-        // After the request timeouts, which may release a kept lease.
+        // This follows the request timeouts, because they may release a lease that was kept for a renew.
         self.lessor.handle_timeout(now);
         self.serve_ready(now);
         self.drain_local_effects(now);
@@ -307,8 +307,8 @@ impl Member {
         self.outbox.poll()
     }
 
-    /// The commit that is the next output, if it is one. Commits come after all other outputs, and grow until they are
-    /// taken. So a host that first serves queued requests makes fewer of them.
+    /// Returns the next output without taking it, if it is a commit. Commits come after all other outputs, and grow
+    /// until they are taken. So a host that serves queued requests first makes fewer commits.
     pub fn next_commit(&mut self) -> Option<&Transaction> {
         self.outbox.next_commit()
     }

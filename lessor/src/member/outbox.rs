@@ -37,9 +37,9 @@ pub(crate) struct Outbox {
 #[derive(Clone, Debug)]
 struct Queued {
     output: Output,
-    /// The index that must be durable before it is released.
+    /// The index that must be durable before the output is released.
     after: LogIndex,
-    /// When it times out, if it is a response.
+    /// The time at which the output times out, if it is a response.
     deadline: Instant,
 }
 
@@ -160,7 +160,7 @@ impl Outbox {
         queue.chain(&self.batched)
     }
 
-    /// Everything up to here is durable.
+    /// Notes that everything up to `applied` is durable.
     pub(crate) fn persisted(&mut self, applied: LogIndex) {
         self.committing.take_if(|committing| *committing <= applied);
         self.durable = self.durable.max(applied);

@@ -7,7 +7,7 @@ use crate::{Confirmation, ExpiredBatch, Proposal, RequestError, Response, Ticket
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(rename_all = "kebab-case"))]
 pub enum Output {
-    /// Hand this to the log. It may be lost, but must not be committed in another term.
+    /// Pass this proposal to the log. It may be lost, but must not be committed in another term.
     Propose(Proposal),
     /// Start a ReadIndex round to confirm that this member still leads.
     Confirm(Confirmation),
@@ -15,8 +15,9 @@ pub enum Output {
     Campaign,
     /// Tell the log that this member steps down.
     Resign,
-    /// Make this durable, then call [`Member::handle_persisted`](crate::Member::handle_persisted). Until then no other
-    /// commit is emitted, and no response that depends on it. If it fails, drop the member and do nothing more.
+    /// Make this transaction durable, then call [`Member::handle_persisted`](crate::Member::handle_persisted). Until
+    /// then the member emits no other commit, and no response that depends on this one. If the commit fails, drop the
+    /// member and do nothing more.
     Commit(Transaction),
     /// This renew waits for the revoke of its lease, which may take long, and is answered afterwards. Release any
     /// permit that it holds.

@@ -10,7 +10,7 @@ use crate::{Command, Instant, LeaseId, Ticket, Ttl};
 /// Proposals in flight, by sequence number. A log may lose some, but keeps their order.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Proposals {
-    /// The latest sequence number. None is used twice.
+    /// The latest sequence number. No number is used twice.
     sequence: u64,
     pending: VecDeque<Pending>,
     /// Lower bound on the earliest deadline of a caller.
@@ -61,7 +61,7 @@ impl Proposals {
         self.sequence
     }
 
-    /// Takes the next proposal up to the one that was applied. Those before it were lost.
+    /// Takes the next proposal with a sequence number up to `applied`. Proposals below that number were lost.
     pub(super) fn poll_settled(&mut self, applied: u64) -> Option<Pending> {
         let settled = self.pending.pop_front_if(|pending| pending.sequence <= applied);
         self.first_deadline.take_if(|_| self.pending.is_empty());

@@ -10,7 +10,7 @@ use crate::{Confirmation, ExpiredBatch, Instant, LeaseId, LogIndex, Request, Tic
 /// Everything that waits for a read index. One confirmation serves all that arrived before it was sent.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ReadIndex {
-    /// In order of arrival, and so of deadline.
+    /// The waiting requests, in order of arrival, and so of deadline.
     reads: VecDeque<Read>,
     /// Expired leases, which wait without a deadline.
     revokes: VecDeque<(Stage, ExpiredBatch)>,
@@ -50,7 +50,7 @@ impl ReadIndex {
         self.reads.push_back(Read { caller, request, stage: self.next_stage() });
     }
 
-    /// A lease that is queued already has expired again, so its confirmation is presumed lost.
+    /// Queues expired leases. If one is queued already, it has expired again, so its confirmation is presumed lost.
     pub(super) fn push_expired(&mut self, mut batch: ExpiredBatch) {
         let queued = self.revokes.iter().flat_map(|(_, batch)| &batch.leases);
         let queued: BTreeSet<LeaseId> = queued.copied().collect();

@@ -9,7 +9,7 @@ use crate::{Instant, LeaseId, Ticket};
 pub(super) struct Renewals {
     /// Due leases that were not revoked, because a renew that arrived in time waits for its read index.
     kept: BTreeSet<LeaseId>,
-    /// The lease and the deadline of each renew. One that waits for the revoke has no deadline.
+    /// The lease and the deadline of each renew. A renew that waits for the revoke has no deadline.
     waiting: BTreeMap<Ticket, (LeaseId, Option<Instant>)>,
     /// The deadlines in order. Those of answered renews are removed lazily.
     deadlines: VecDeque<(Instant, Ticket)>,

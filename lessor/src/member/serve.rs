@@ -29,9 +29,8 @@ impl Member {
         }
         let done = Success::Applied;
         match request {
-            // The ID is in use here. Were the grant proposed, a revoke that is in flight for the old lease could be
-            // followed by the grant and then by a second, repeated revoke, which would end the new lease. So serve it
-            // as a read.
+            // The ID is in use at this member, so serve the grant as a read. If it were proposed, it could follow a
+            // revoke in flight for the old lease, and a retry of that revoke would then end the new lease.
             Request::Grant { id: Some(id), .. } if self.lessor.lookup(id).is_some() => {
                 self.queue_read(caller, request);
             }
@@ -41,7 +40,7 @@ impl Member {
                 let granted = Success::Granted { id, ttl };
                 self.propose(deadline, Command::Grant { id, ttl }, Some((ticket, granted)));
             }
-            // A read for the same reason.
+            // The lease exists, so this is served as a read too, for the same reason.
             Request::GrantOnce { request: of, .. } if self.lessor.lookup(of.lease()).is_some() => {
                 self.queue_read(caller, request);
             }
@@ -90,7 +89,7 @@ impl Member {
         while let Some(batch) = self.read_index.poll_expired(self.applied()) {
             self.revoke(now, &batch);
         }
-        // False while `resume_apply` holds the next entry, which nothing may overtake.
+        // This is false while `resume_apply` holds the next entry, which nothing may overtake.
         let is_between_entries = self.queue.is_between_entries();
         if is_between_entries && !self.read_index.is_idle() {
             self.queue.refresh_undecided();
@@ -230,7 +229,7 @@ impl Member {
     }
 }
 
-/// Whether it reads items, which are inconsistent while a command is partly applied.
+/// Whether the request reads items, which are inconsistent while a command is partly applied.
 fn reads_items(request: &Request) -> bool {
     match request {
         Request::Lookup { .. }
