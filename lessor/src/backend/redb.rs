@@ -67,7 +67,7 @@ pub struct RedbBackend {
     /// The values last written to `lessor.meta`.
     applied: LogIndex,
     digest: Digest,
-    /// Optional in the file format.
+    /// The salt for lease IDs, which is optional in the file format.
     id_salt: Option<u64>,
     /// Whether the salt is stored. If not, the next commit writes it.
     has_id_salt: bool,
@@ -120,7 +120,7 @@ impl RedbBackend {
     ///
     /// # Errors
     ///
-    /// Those of [`open`](Self::open).
+    /// The same errors as [`open`](Self::open).
     pub fn open_with_cache(
         path: impl AsRef<Path>,
         cache_bytes: usize,
@@ -135,7 +135,7 @@ impl RedbBackend {
     ///
     /// # Errors
     ///
-    /// Those of [`open`](Self::open).
+    /// The same errors as [`open`](Self::open).
     pub async fn open_in(
         files: &impl Files,
         path: &Path,
@@ -162,7 +162,7 @@ impl RedbBackend {
     ///
     /// # Errors
     ///
-    /// Those of [`open`](Self::open), except that only [`load`](Backend::load) validates rows.
+    /// The same errors as [`open`](Self::open), except that only [`load`](Backend::load) validates rows.
     pub fn with_storage(storage: impl StorageBackend) -> Result<Self, BackendError> {
         let path = Path::new("<storage>");
         discard_half_created(&storage, path)?;
@@ -252,14 +252,14 @@ impl RedbBackend {
         self.database.clone()
     }
 
-    /// False for a store in [custom storage](Self::with_storage).
+    /// Whether the store has its own file. False for a store in [custom storage](Self::with_storage).
     #[doc(hidden)]
     #[must_use]
     pub fn has_file(&self) -> bool {
         self.file.is_some()
     }
 
-    /// Whether it can apply host commands. Not a stable API.
+    /// Whether the store can apply host commands. Not a stable API.
     #[doc(hidden)]
     #[must_use]
     pub fn has_host_tables(&self) -> bool {
@@ -270,7 +270,7 @@ impl RedbBackend {
     ///
     /// # Errors
     ///
-    /// Those of [`host_state`](Backend::host_state), or that of the stream.
+    /// The same errors as [`host_state`](Backend::host_state), or an error of the stream.
     pub fn write_host_state(&mut self, out: &mut dyn io::Write) -> Result<(), BackendError> {
         let Some(host) = &mut self.host else { return Ok(()) };
         let read = begin_read(&self.database, &self.path)?;
@@ -282,7 +282,7 @@ impl RedbBackend {
     ///
     /// # Errors
     ///
-    /// Those of [`commit`](Backend::commit).
+    /// The same errors as [`commit`](Backend::commit).
     pub fn commit_snapshot(
         &mut self,
         transaction: Transaction,
@@ -448,7 +448,7 @@ impl RedbBackend {
             self.check_file(StoreFile::overwritten)?;
         }
         done.map_err(|error| match (error, self.file.as_ref().and_then(StoreFile::failure)) {
-            // It may have been the host's own transaction that failed.
+            // Report the file's last I/O error as the cause, since it may have come from the host's own transaction.
             (BackendError::Io { path, doing, .. }, Some(error)) => io_error(&path, doing, error),
             (error, _) => error,
         })

@@ -7,7 +7,7 @@ use crate::Instant;
 /// Schedules [`delete_again`](super::Backend::delete_again). The delay starts at 1 s and doubles
 /// with each attempt, up to 5 min. An attempt that deletes something resets it.
 ///
-/// The driver has one built in. Hosts that call a backend directly need their own.
+/// The driver has a built-in `DeletionRetry`. A host that calls a backend directly needs its own.
 ///
 /// ```
 /// use std::time::Duration;
@@ -37,7 +37,7 @@ impl Default for DeletionRetry {
 }
 
 impl DeletionRetry {
-    /// The store was opened, or a commit ended, and this number of leases is undeleted.
+    /// Notes that the store was opened or a commit finished. `undeleted` counts the leases with undeleted items.
     pub fn handle_committed(&mut self, now: Instant, undeleted: usize) {
         self.undeleted = undeleted;
         if undeleted == 0 {
@@ -47,7 +47,7 @@ impl DeletionRetry {
         }
     }
 
-    /// An attempt ended, and this number of leases is still undeleted.
+    /// Notes that an attempt finished. `undeleted` counts the leases that still have undeleted items.
     pub fn handle_tried(&mut self, now: Instant, undeleted: usize) {
         self.wait =
             if undeleted < self.undeleted { SHORTEST } else { (self.wait * 2).min(LONGEST) };

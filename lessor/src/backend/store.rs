@@ -8,8 +8,8 @@ use crate::{Digest, LeaseId, LogIndex, Snapshot, StateAt, Transaction};
 /// Its calls may block, except [`defer`](Self::defer). The [driver](crate::driver) makes them through
 /// [`Runtime::run_blocking`](crate::driver::Runtime::run_blocking), one at a time.
 ///
-/// **Only one engine at a time may open a store.** Renews commit nothing, so two would not notice each other, and could
-/// each give out the same lock. [`BackendSuite`](crate::testing::BackendSuite) checks this and the other rules.
+/// **Only one engine at a time may open a store.** Renews commit nothing, so two engines would not notice each other,
+/// and could each grant the same lock. [`BackendSuite`](crate::testing::BackendSuite) checks this and the other rules.
 ///
 /// A store that keeps all transactions, and reads the state back from them:
 ///
@@ -102,11 +102,12 @@ pub trait Backend: Send + 'static {
         false
     }
 
-    /// Commits what was [deferred](Self::defer). The driver calls it 100 ms after that, and before it stops.
+    /// Commits the [deferred](Self::defer) transactions. The driver calls this 100 ms after the first of them, and
+    /// before it stops.
     ///
     /// # Errors
     ///
-    /// Those of a [commit](Self::commit), with the same consequences.
+    /// The same errors as a [commit](Self::commit), with the same consequences.
     fn flush(&mut self) -> Result<(), BackendError> {
         Ok(())
     }
@@ -122,7 +123,7 @@ pub trait Backend: Send + 'static {
     ///
     /// # Errors
     ///
-    /// Those of [`load`](Self::load).
+    /// The same errors as [`load`](Self::load).
     fn host_state(&mut self) -> Result<Vec<u8>, BackendError> {
         Ok(Vec::new())
     }
@@ -132,7 +133,7 @@ pub trait Backend: Send + 'static {
     ///
     /// # Errors
     ///
-    /// Those of [`load`](Self::load).
+    /// The same errors as [`load`](Self::load).
     fn whole_state(&mut self) -> Result<StateAt, BackendError> {
         let stored = self.load()?;
         Ok(StateAt { host: self.host_state()?, ..stored.into() })
@@ -149,7 +150,7 @@ pub trait Backend: Send + 'static {
     ///
     /// # Errors
     ///
-    /// Those of a [commit](Self::commit), with the same consequences.
+    /// The same errors as a [commit](Self::commit), with the same consequences.
     fn delete_again(&mut self) -> Result<(), BackendError> {
         Ok(())
     }

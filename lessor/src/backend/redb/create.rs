@@ -30,15 +30,15 @@ pub(super) async fn create(
     if path.file_name().is_none() {
         return Err(failed(io::Error::new(io::ErrorKind::InvalidInput, "the path names no file")));
     }
-    // Also true for a dangling symlink.
+    // A dangling symlink also counts as an existing path.
     if files.exists(path).await {
         return Ok(None);
     }
     let attempt = Attempt::make(files, path, draw).await?;
-    // Its lock is held from here until the backend is dropped.
+    // The attempt holds the file's lock from here until the backend is dropped.
     let named = publish(files, &attempt.name, path).await;
     if !matches!(named, Ok(true)) {
-        // Remove it while it is locked. A cleanup error must not mask the original one.
+        // Remove the temporary file while it is locked. A cleanup error must not mask the original one.
         let _ = files.remove(&attempt.name).await;
     }
     if !named.map_err(failed)? {
@@ -67,7 +67,7 @@ impl Attempt {
             let name = own_name(path);
             let file = match files.create(&name).await {
                 Ok(file) => file,
-                // A process with the same PID made it, earlier or in another container.
+                // A process with the same PID created this file, earlier or in another container.
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => continue,
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {
                     let directory = parent_of(path).display();
@@ -85,7 +85,7 @@ impl Attempt {
                 .and_then(|database| initialize(&database, Some(draw())).map(|()| database));
             match database {
                 Ok(database) if file.is_at(&name) => return Ok(Self { name, file, database }),
-                // Another creator took it for a leftover before it was locked.
+                // Another creator mistook the file for a leftover before it was locked, so retry.
                 Ok(_) | Err(redb::Error::DatabaseAlreadyOpen) => {}
                 Err(error) => {
                     if file.is_at(&name) {

@@ -21,7 +21,7 @@ struct Inner {
     file: OpenFile,
     /// Absolute, because the working directory may change.
     path: PathBuf,
-    /// The ranges held, which makes locking idempotent.
+    /// The byte ranges that are locked. Tracking them makes locking idempotent.
     locks: Mutex<Vec<Range>>,
     /// The expected header, once `watch` was called.
     header: Mutex<Option<[u8; HEADER_LEN]>>,
@@ -36,7 +36,7 @@ type Range = (Bound<u64>, Bound<u64>);
 /// redb's header holds the IDs and checksums of the last two transactions, so it is unique to each
 /// commit.
 const HEADER_LEN: usize = 320;
-/// The header's byte of flags, and the one that says that the last commit had two phases.
+/// The offset of the header's flags byte, and the flag that marks the last commit as a two-phase commit.
 const FLAGS: usize = 9;
 const TWO_PHASE_COMMIT: u8 = 4;
 
@@ -112,9 +112,9 @@ impl StoreFile {
         self.0.synced_header.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// After a failed fsync, Linux keeps the pages in its cache but never writes them. Unless the last commit had two
-    /// phases, the next open adopts the newest one that it can read, and a later power loss would corrupt the store.
-    /// redb compacts with such commits.
+    /// Restores the last fsynced header. After a failed fsync, Linux keeps the pages in its cache but never writes
+    /// them. Unless the last commit had two phases, the next open adopts the newest commit that it can read, and a
+    /// later power loss would corrupt the store. redb uses one-phase commits when it compacts.
     fn roll_back_header(&self) {
         let written = *self.header();
         let synced = *self.synced_header();
@@ -138,7 +138,8 @@ impl StorageBackend for StoreFile {
         self.record_error(self.0.file.content.len())
     }
 
-    /// redb trusts the pages that it reads after the open, even as it closes, and panics at those of another state.
+    /// Fails if the file was overwritten. redb trusts every page that it reads after the open, even while it closes,
+    /// and would panic on the pages of a different database state.
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         if self.overwritten()?.is_some() {
             return Err(io::Error::other(OVERWRITTEN));
@@ -160,7 +161,7 @@ impl StorageBackend for StoreFile {
         self.record_error(result)
     }
 
-    /// Checks the header first. redb writes the pages that it evicts at any time, and they would corrupt another state.
+    /// Fails if the file was overwritten. redb may write evicted pages at any time, which would corrupt that file.
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         let mut header = self.header();
         let within = usize::try_from(offset).unwrap_or(HEADER_LEN).min(HEADER_LEN);

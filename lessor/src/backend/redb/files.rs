@@ -53,13 +53,13 @@ pub trait Files {
 
 /// An open file, which may have been renamed or unlinked since.
 pub struct OpenFile {
-    /// Its content, and its locks.
+    /// The file's content and locks.
     pub content: Box<dyn StorageBackend>,
-    /// Whether a path names this file. If it names none, the error is [`io::ErrorKind::NotFound`].
+    /// Tells whether a path refers to this file. It fails with [`io::ErrorKind::NotFound`] if the path does not exist.
     pub is_at: Box<IsAt>,
 }
 
-/// Whether a path names a certain file.
+/// A function that tells whether a path refers to a particular open file.
 pub type IsAt = dyn Fn(&Path) -> io::Result<bool> + Send + Sync;
 
 impl fmt::Debug for OpenFile {

@@ -39,8 +39,8 @@ pub(super) async fn open_file(
     if file.renamed().is_some() {
         return Ok(None);
     }
-    // A process that was killed while it created the store may not have fsynced the name. Only the store itself needs to
-    // be accessible, so an error is ignored.
+    // A process that was killed while it created the store may not have fsynced the directory. Only the store's file
+    // needs to be accessible, so an error is ignored.
     let _ = files.sync(parent_of(path)).await;
     let database = Builder::new()
         .set_cache_size(files.cache_bytes())

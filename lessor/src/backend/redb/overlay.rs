@@ -9,7 +9,7 @@ use redb::StorageBackend;
 
 use super::file::StoreFile;
 
-/// A file whose writes stay in memory. Its locks are those of the file, and outlive it.
+/// A file whose writes stay in memory. Locks are taken on the underlying file, and outlive the overlay.
 #[derive(Debug)]
 pub(super) struct Overlay {
     file: StoreFile,

@@ -65,7 +65,7 @@ pub(super) fn has_log(read: &ReadTransaction, path: &Path) -> Result<bool, Backe
 pub(super) struct Meta {
     pub(super) applied: LogIndex,
     pub(super) digest: Digest,
-    /// Optional in the file format.
+    /// The salt for lease IDs, which is optional in the file format.
     pub(super) id_salt: Option<u64>,
 }
 

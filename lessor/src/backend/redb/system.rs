@@ -91,7 +91,7 @@ impl Files for System {
     }
 }
 
-/// Polls a future once. Those of [`System`] are always ready.
+/// Polls a future once and returns its output. The futures of [`System`] are always ready.
 pub(super) fn ready<T>(future: impl Future<Output = T>) -> T {
     match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(result) => result,
@@ -118,7 +118,7 @@ fn lock_file(path: &Path) -> io::Result<File> {
 }
 
 impl OpenFile {
-    /// For the journal of `lessor-raft`. Not a stable API.
+    /// Wraps an open file, for the journal of `lessor-raft`. Not a stable API.
     #[doc(hidden)]
     pub fn of(file: File) -> io::Result<Self> {
         open_file(file)
@@ -181,7 +181,7 @@ mod linux {
 
     use super::{Identity, Path, io};
 
-    /// `None` if the kernel lacks `statx`.
+    /// Returns the file's identity, or `None` if the kernel lacks `statx`.
     pub(super) fn identity(at: impl AsFd, path: &Path) -> io::Result<Option<Identity>> {
         match statx(at, path, AtFlags::EMPTY_PATH, StatxFlags::INO) {
             Ok(found) => {

@@ -14,9 +14,9 @@ pub(super) const FORMAT: u64 = 1;
 /// Keys: `format`, `applied`, `digest` and optionally `id_salt`. Every future format must keep
 /// `format` here.
 pub(super) const META: TableDefinition<&str, u64> = TableDefinition::new("lessor.meta");
-/// By id: the ttl, and what remained of it at the last checkpoint, both in milliseconds.
+/// Maps a lease ID to its TTL and the time that remained at the last checkpoint, both in milliseconds.
 pub(super) const LEASES: TableDefinition<i64, (u64, u64)> = TableDefinition::new("lessor.leases");
-/// By key: the lease that holds the item.
+/// Maps an item's key to the lease that holds the item.
 pub(super) const ITEMS: TableDefinition<&[u8], i64> = TableDefinition::new("lessor.items");
 /// Reserved for a log in the same file.
 pub(super) const LOG: TableDefinition<&str, &[u8]> = TableDefinition::new("lessor.log");

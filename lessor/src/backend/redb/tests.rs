@@ -78,7 +78,7 @@ fn commit_reports_earlier_host_failure() {
     assert_eq!(error, "leases.redb: cannot write the lease store: no storage space");
 }
 
-/// Its pages can be read from the cache, but may never reach the disk.
+/// After a failed fsync, the commit's pages can be read from the page cache, but may never reach the disk.
 #[test]
 fn one_phase_commit_is_dropped_after_failed_fsync() {
     const TABLE: redb::TableDefinition<'_, u8, u8> = redb::TableDefinition::new("host");

@@ -14,7 +14,7 @@ use crate::{Item, LeaseId, RangeDelete};
 pub(super) type RangeDeleter =
     Box<dyn FnMut(&WriteTransaction, &RangeDelete) -> Result<(), String> + Send + 'static>;
 
-/// By key and former lease.
+/// The deferred deletions, keyed by the item's key and its former lease.
 const UNDELETED: TableDefinition<(&[u8], i64), ()> = TableDefinition::new("lessor.undeleted");
 
 /// A summary of the table by lease, with the last failure of each.
