@@ -13,8 +13,8 @@ use crate::{Confirmation, Entry, LogIndex, MemberId, Proposal, Role, StateAt, Te
 /// It announces a leader once the first entry of its term is committed, so the library must append one when it is
 /// elected, as Raft does.
 ///
-/// **Stop the library when the channel of calls closes.** The engine has ended then. If its member went on leading, no
-/// other could become the primary.
+/// **Stop the library when the channel of calls closes**, which means that the engine has ended. If its member kept
+/// leading, no other member could become the primary.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -55,7 +55,7 @@ pub struct Bridge(mpsc::UnboundedSender<Report>);
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum LogCall {
-    /// Append it before any later one, if this member still leads `term`. Otherwise drop it.
+    /// Append this proposal before any later one, if this member still leads the proposal's `term`. Otherwise drop it.
     Propose(Proposal),
     /// Start a ReadIndex round, and pass its result to [`Bridge::confirm`].
     Confirm(Confirmation),
@@ -65,7 +65,7 @@ pub enum LogCall {
     Resign,
 }
 
-/// The engine's end of a [`Bridge`]. It fails when all clones of that are dropped.
+/// The engine's end of a [`Bridge`]. This log fails once all clones of the bridge are dropped.
 #[derive(Debug)]
 pub struct BridgeLog {
     calls: mpsc::UnboundedSender<LogCall>,
@@ -79,7 +79,7 @@ pub struct BridgeLog {
     elected: Option<Term>,
     /// The last role that the engine was told.
     role: Role,
-    /// Each waits for a state that includes this index.
+    /// The pending snapshot requests. Each waits for a snapshot that includes its index.
     waiters: Vec<(LogIndex, oneshot::Sender<StateAt>)>,
 }
 
@@ -114,9 +114,9 @@ impl Bridge {
         (log, Self(sender), receiver)
     }
 
-    /// Delivers the next committed entry. Report every entry: those of the library itself have no proposal. After a
-    /// restart, begin with the library's last [snapshot](Self::install), or with its first entry. What the engine has
-    /// already is skipped.
+    /// Delivers the next committed entry. Report every entry, including the library's own, which have no proposal.
+    /// After a restart, begin with the library's last [snapshot](Self::install), or with its first entry. Entries that
+    /// the engine already has are skipped.
     pub fn commit(&self, entry: Entry) {
         self.send(Report::Entry(entry));
     }
@@ -126,17 +126,18 @@ impl Bridge {
         self.send(Report::Snapshot(term, state));
     }
 
-    /// This member has won the election of `term`. Repeats are ignored.
+    /// Reports that this member has won the election of `term`. Repeated reports are ignored.
     pub fn leads(&self, term: Term) {
         self.send(Report::Leads(term));
     }
 
-    /// This member does not lead. Repeats are ignored.
+    /// Reports that this member does not lead, and names the leader if it is known. Repeated reports are ignored.
     pub fn follows(&self, leader: Option<MemberId>) {
         self.send(Report::Follows(leader));
     }
 
-    /// Ends a ReadIndex round, with the term in which a quorum has confirmed this member and the read index, or with `None`.
+    /// Reports the result of a ReadIndex round: the term in which a quorum confirmed this member as the leader and the
+    /// read index, or `None` if the round failed.
     pub fn confirm(&self, confirmation: Confirmation, confirmed: Option<(Term, LogIndex)>) {
         self.send(Report::Confirmed(confirmation, confirmed));
     }
@@ -146,8 +147,8 @@ impl Bridge {
         self.send(Report::Failed(error.into()));
     }
 
-    /// Returns a snapshot that includes entry `index`, or `None` if the engine ends first. It is later than that if
-    /// later entries were delivered, in this life of the process or an earlier one.
+    /// Returns a snapshot that includes entry `index`, or `None` if the engine ends first. The snapshot may be newer
+    /// than `index` if later entries were delivered, whether to this process or before a restart.
     pub async fn state(&self, index: LogIndex) -> Option<StateAt> {
         let (sender, state) = oneshot::channel();
         self.send(Report::StateWanted(index, sender));
@@ -155,7 +156,7 @@ impl Bridge {
     }
 
     fn send(&self, report: Report) {
-        // If the engine has ended, the channel of calls says so.
+        // If the engine has ended, the library learns that from the closed channel of calls.
         let _ = self.0.send(report);
     }
 }
@@ -174,7 +175,8 @@ impl BridgeLog {
                 }
             }
             Report::Snapshot(term, state) => {
-                // Only a resumed term can be led from within a snapshot. The engine rejects this barrier.
+                // A member can lead the term of a snapshot only by resuming that term. The barrier 0 makes the engine
+                // reject such a leader.
                 self.handle_term(term, LogIndex(0));
                 if state.applied > self.delivered {
                     self.delivered = state.applied;
@@ -228,7 +230,7 @@ impl BridgeLog {
     }
 
     fn call(&self, call: LogCall) {
-        // If the library has ended, `next` says so.
+        // If the library has ended, `next` returns an error.
         let _ = self.calls.send(call);
     }
 }

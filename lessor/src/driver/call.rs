@@ -24,11 +24,11 @@ pub(super) enum Call {
         sender: mpsc::Sender<Result<ExpiredBatch, Missed>>,
         reply: oneshot::Sender<Result<(), RequestError>>,
     },
-    /// This subscriber is gone.
+    /// This subscriber's stream was dropped.
     Unsubscribe { subscriber: u64 },
     /// Starts a watch under this ID.
     Watch(u64, Watcher),
-    /// This watch is gone.
+    /// This watch was dropped.
     Unwatch(u64),
     /// Stop the engine after serving all earlier calls.
     Stop,
@@ -39,6 +39,6 @@ pub(super) enum Call {
 pub(super) struct Caller {
     pub(super) reply: oneshot::Sender<Result<Response, RequestError>>,
     pub(super) cause: CauseSender,
-    /// Whether it still holds a permit.
+    /// Whether the caller's request holds a permit.
     pub(super) has_permit: bool,
 }

@@ -48,8 +48,8 @@ pub enum CallError {
     /// The engine has ended with this error. The request may or may not have been executed.
     #[error("the lease engine has failed: {0}")]
     Failed(Arc<DriverError>),
-    /// The task that renews the lease of a [`KeepAlive`](super::KeepAlive) is gone, for instance with its
-    /// runtime.
+    /// The task that renews the lease of a [`KeepAlive`](super::KeepAlive) was dropped, for instance because its
+    /// runtime shut down.
     #[error("the lease is no longer renewed: its keep-alive task ended; call `keep_alive` again")]
     Unattended,
 }

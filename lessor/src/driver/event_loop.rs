@@ -84,7 +84,7 @@ pub struct Driver<R, B, L> {
     undeleted: Vec<LeaseId>,
     /// A stop was requested: new requests are rejected.
     stopping: bool,
-    /// Set to exit immediately.
+    /// Set by `Handle::abort` to make the driver exit immediately.
     aborted: Arc<AtomicBool>,
     end: ExitSender,
     #[cfg(feature = "metrics")]
@@ -203,8 +203,8 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
         outcome
     }
 
-    /// Closes the log and the store. That waits for the disk and for a handover, so an abort cuts it short. Calls fail
-    /// meanwhile.
+    /// Closes the log and the store. That waits for the disk and for a leadership transfer, so an abort cuts it short.
+    /// Calls fail in the meantime.
     async fn close(&mut self) {
         let Self { runtime, backend, log, observer, job, calls, aborted, .. } = self;
         let closed = async {
@@ -258,7 +258,7 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
                 if self.member.is_stopped() && !works {
                     return Ok(());
                 }
-                // Even while it commits: if leases expire all the time, there is always a commit.
+                // Stop even if a commit is pending: if leases expire all the time, there is always one.
                 if !self.member.is_stopped() && self.member.is_idle() {
                     self.input(MemberInput::Stop)?;
                     continue;
@@ -483,7 +483,7 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
         self.undeleted = undeleted.into_iter().map(|undeleted| undeleted.lease).collect();
     }
 
-    /// The select is biased, so it uses no random numbers.
+    /// Waits for the next event. The select is biased, so it uses no random numbers.
     async fn wait(&mut self) -> Wake<B> {
         let deadline = self.member.poll_timeout();
         let timeout = async {
@@ -613,7 +613,8 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
         Ok(())
     }
 
-    /// Changes are batched anyway while a commit is in flight, and a large commit gains little from more.
+    /// Whether to wait for more requests before committing. Changes are batched anyway while a commit is in flight, and
+    /// a large commit gains little from more.
     fn is_worth_gathering(&mut self) -> bool {
         let is_small = |commit: &Transaction| commit.changes.len() < knobs::ENOUGH_CHANGES.get();
         self.backend.is_some() && self.member.next_commit().is_none_or(is_small)
@@ -686,5 +687,5 @@ enum Done {
 type BackendJob<B> =
     Pin<Box<dyn Future<Output = (Result<Done, BackendError>, B)> + Send + 'static>>;
 
-/// Log filters name the public module.
+/// The `tracing` target. Log filters name the public module, not this private one.
 const TARGET: &str = "lessor::driver";

@@ -50,8 +50,8 @@ impl Executor {
     /// An executor that spawns on the current tokio runtime, whichever thread calls it later. Use it for clean-up that
     /// must outlive its caller's runtime, or that starts in a destructor.
     ///
-    /// Once that runtime has shut down, new tasks run on their caller's, and are dropped if there is none. Outside of a
-    /// tokio runtime and under the simulator it returns a clone.
+    /// Once that runtime has shut down, new tasks run on the caller's runtime, and are dropped if there is none.
+    /// Outside of a tokio runtime and under the simulator, this method returns a plain clone.
     #[must_use]
     pub fn pinned(&self) -> Self {
         match tokio::runtime::Handle::try_current() {
@@ -62,7 +62,7 @@ impl Executor {
         }
     }
 
-    /// A uniformly distributed number. Under the simulator it follows from the seed.
+    /// Returns a uniformly distributed random number. Under the simulator it is derived from the seed.
     #[must_use]
     pub fn random(&self) -> u64 {
         self.0.random()
@@ -104,7 +104,7 @@ impl Runtime for Timer {
     }
 }
 
-/// Lazy, because an engine on another runtime may have no system clock.
+/// The platform on tokio. Its clock is created lazily, because an engine on another runtime may have no system clock.
 struct Tokio(LazyLock<SuspendAware>);
 
 impl ExecutorPlatform for Tokio {

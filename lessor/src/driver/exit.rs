@@ -38,7 +38,7 @@ impl ExitReceiver {
         self.outcome()
     }
 
-    /// The outcome of an exited driver. One that declared none was aborted.
+    /// Returns the outcome of an exited driver. A driver that declared no outcome was aborted.
     fn outcome(&self) -> Result<(), Arc<DriverError>> {
         self.outcome.get_or_init(|| Err(Arc::new(DriverError::Aborted))).clone()
     }
@@ -62,7 +62,7 @@ impl ExitReceiver {
 
 impl ExitSender {
     pub(super) fn declare(&self, outcome: Result<(), Arc<DriverError>>) {
-        // Only the one driver declares, and once.
+        // Only the driver declares an outcome, and only once.
         let _ = self.outcome.set(outcome);
     }
 }

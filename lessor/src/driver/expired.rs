@@ -13,9 +13,10 @@ use crate::ExpiredBatch;
 /// The stream of expired batches of an engine, in order, each before its leases are revoked (etcd:
 /// `ExpiredLeasesC`).
 ///
-/// The engine revokes the leases by itself. A lease whose revoke was lost is emitted again. While 16 batches wait here,
-/// no further lease is revoked for up to [`Config::subscriber_patience`](crate::Config::subscriber_patience). Batches
-/// after that are missed, and [`Missed`] counts them. So take the batches, or drop the stream.
+/// The engine revokes the leases by itself. A lease whose revoke was lost is emitted again. While 16 batches are
+/// unread, the stream applies backpressure: no further lease is revoked for up to
+/// [`Config::subscriber_patience`](crate::Config::subscriber_patience). After that timeout the subscriber misses
+/// batches, and [`Missed`] counts them. So keep reading the stream, or drop it.
 #[derive(Debug)]
 pub struct Expired {
     pub(super) batches: mpsc::Receiver<Result<ExpiredBatch, Missed>>,
@@ -24,8 +25,8 @@ pub struct Expired {
 }
 
 impl Expired {
-    /// Returns the next batch, or the number of those missed since the last one. `None` when the engine has
-    /// ended.
+    /// Returns the next batch, or the count of the batches that were missed since the last one. Returns `None` when the
+    /// engine has ended.
     pub async fn recv(&mut self) -> Option<Result<ExpiredBatch, Missed>> {
         self.batches.recv().await
     }

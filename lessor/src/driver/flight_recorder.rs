@@ -41,8 +41,8 @@ use crate::{Config, Instant, Member, MemberInput, Output};
 /// # Ok(()) }
 /// ```
 ///
-/// With a driver of your own: `driver.observe(recorder)`. With a loop of your own, call each method of
-/// [`Observer`] when its docs say so; without [`waits`](Observer::waits) the last records are written late.
+/// With your own driver, call `driver.observe(recorder)`. With your own event loop, call each method of [`Observer`] as
+/// its docs describe; without [`waits`](Observer::waits) the last records are written late.
 ///
 /// The directory holds a ring of files of the format [`recording`](crate::recording). Together they stay [within a
 /// limit](Self::with_limit) of 64 MiB, and the oldest is removed first. Each file begins with a snapshot of the member,
@@ -221,7 +221,7 @@ impl FlightRecorder {
 
 impl Observer for FlightRecorder {
     fn opened(&mut self, now: Instant, config: &Config, member: &Member) {
-        // The key is secret, and replay does not depend on it.
+        // The hash key is secret, and replay does not depend on it.
         self.config = Some(Config { hash_key: None, ..config.clone() });
         self.start(Begin::Opened, now, member);
         let Some(ring) = self.ring.take_if(|_| self.has_thread) else { return };
@@ -359,28 +359,28 @@ pub trait RecordingFiles: fmt::Debug + Send {
     ///
     /// # Errors
     ///
-    /// If they cannot be read.
+    /// If the files cannot be listed.
     fn list(&self) -> io::Result<Vec<(u64, u64)>>;
 
     /// Creates the next file.
     ///
     /// # Errors
     ///
-    /// If it cannot be created, or exists.
+    /// If the file cannot be created, or already exists.
     fn create(&mut self, number: u64) -> io::Result<()>;
 
     /// Appends to the file that was created last.
     ///
     /// # Errors
     ///
-    /// If it cannot be written to.
+    /// If the write fails.
     fn append(&mut self, bytes: &[u8]) -> io::Result<()>;
 
     /// Removes a file.
     ///
     /// # Errors
     ///
-    /// If it cannot be removed.
+    /// If the file cannot be removed.
     fn remove(&mut self, number: u64) -> io::Result<()>;
 }
 
@@ -433,7 +433,7 @@ impl RecordingFiles for Folder {
 struct Ring {
     files: Box<dyn RecordingFiles>,
     limit: u64,
-    /// Their numbers and lengths, oldest first.
+    /// The number and the size in bytes of each file, oldest first.
     lengths: VecDeque<(u64, u64)>,
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::{Instant, LogIndex};
 
-/// As etcd's batch interval. One transaction then stores many commits, and a restart replays few.
+/// The same as etcd's batch interval. One transaction then stores many commits, and a restart replays only a few.
 const FLUSH_DELAY: Duration = Duration::from_millis(100);
 
 #[derive(Default)]
@@ -21,7 +21,7 @@ impl FlushTimer {
         self.handle_timeout(now);
     }
 
-    /// A commit or a flush has stored all earlier ones.
+    /// Notes that a commit or a flush has stored all deferred commits.
     pub(super) fn handle_stored(&mut self) {
         *self = Self::default();
     }

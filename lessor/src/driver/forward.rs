@@ -8,8 +8,8 @@ use crate::{MemberId, Request, RequestError, Response};
 
 /// Forwards requests from a follower's [`Handle`](super::Handle) to the leader.
 pub trait Forward: Send + Sync + 'static {
-    /// Sends a request to `leader` and returns its response. Without one it returns [`RequestError::Unknown`] if the
-    /// request may have arrived, else [`RequestError::NotPrimary`].
+    /// Sends a request to `leader` and returns its response. If no response comes, it returns [`RequestError::Unknown`]
+    /// if the request may have arrived, and otherwise [`RequestError::NotPrimary`].
     fn forward(&self, leader: MemberId, request: Request) -> Forwarded<'_>;
 }
 

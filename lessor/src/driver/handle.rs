@@ -71,8 +71,8 @@ impl WeakHandle {
 pub struct Granted {
     /// Its ID.
     pub id: LeaseId,
-    /// Its TTL: the requested one, raised to [`Config::min_ttl`](crate::Config::min_ttl). If the lease existed already,
-    /// the one that it has.
+    /// The lease's TTL: the requested one, raised to [`Config::min_ttl`](crate::Config::min_ttl). A lease that already
+    /// existed keeps its own TTL.
     pub ttl: Ttl,
     /// The log index of the grant. If the lease existed already, an index at which it existed.
     pub index: LogIndex,
@@ -94,7 +94,7 @@ impl Handle {
     ///
     /// # Errors
     ///
-    /// [`Error::LeaseExists`], [`Error::TtlTooLarge`], or an error of any call ([`CallError`]).
+    /// [`Error::LeaseExists`], [`Error::TtlTooLarge`], or an error that any call can return ([`CallError`]).
     pub async fn grant(
         &self,
         id: Option<LeaseId>,
@@ -115,7 +115,7 @@ impl Handle {
     ///
     /// # Errors
     ///
-    /// [`Error::TtlTooLarge`], or an error of any call.
+    /// [`Error::TtlTooLarge`], or an error that any call can return.
     pub async fn grant_once(
         &self,
         request: impl Into<RequestId>,
@@ -130,16 +130,17 @@ impl Handle {
     ///
     /// # Errors
     ///
-    /// [`Error::LeaseNotFound`], or an error of any call.
+    /// [`Error::LeaseNotFound`], or an error that any call can return.
     pub async fn revoke(&self, id: LeaseId) -> Result<LogIndex, CallError> {
         self.applied(Request::Revoke { id }).await
     }
 
-    /// Extends a lease. The returned TTL counts from this call. If the lease has expired, it waits for the revoke.
+    /// Extends a lease. The returned TTL counts from this call. If the lease has expired, the call waits for the revoke
+    /// of that lease.
     ///
     /// # Errors
     ///
-    /// [`Error::LeaseNotFound`], or an error of any call.
+    /// [`Error::LeaseNotFound`], or an error that any call can return.
     pub async fn renew(&self, id: LeaseId) -> Result<Ttl, CallError> {
         let Response::Renewed { ttl } = self.request(Request::Renew { id }).await? else {
             unreachable!("unexpected response to Renew")
@@ -152,7 +153,7 @@ impl Handle {
     ///
     /// # Errors
     ///
-    /// [`Error::LeaseNotFound`], [`Error::EmptyItem`], or an error of any call.
+    /// [`Error::LeaseNotFound`], [`Error::EmptyItem`], or an error that any call can return.
     pub async fn attach(
         &self,
         id: LeaseId,
@@ -168,16 +169,16 @@ impl Handle {
     ///
     /// The index is a **fencing token**. Send it with everything that you do under the lock, and let the resource
     /// reject every token below the largest one that it has seen. Indexes only rise, so a later holder of an item has a
-    /// larger token, and an earlier holder that has not noticed its end is rejected. That requires that
+    /// larger token, and an earlier holder that has not noticed its loss is rejected. That requires that
     /// - every holder claims the item, and no client [attaches](Self::attach) it to another lease;
     /// - the store is not restored from an older copy, because then indexes repeat.
     ///
-    /// A holder that claims again gets a larger token and must use that one. Once the resource has seen it, it rejects
-    /// the smaller one, even in requests that the same holder sent earlier.
+    /// A holder that claims again gets a larger token and must use that one. Once the resource has seen the larger
+    /// token, it rejects the smaller one, even in requests that the same holder sent earlier.
     ///
     /// # Errors
     ///
-    /// [`Error::ItemHeld`], [`Error::LeaseNotFound`], [`Error::EmptyItem`], or an error of any call.
+    /// [`Error::ItemHeld`], [`Error::LeaseNotFound`], [`Error::EmptyItem`], or an error that any call can return.
     pub async fn claim(
         &self,
         id: LeaseId,
@@ -192,7 +193,7 @@ impl Handle {
     ///
     /// # Errors
     ///
-    /// [`Error::LeaseNotFound`], or an error of any call.
+    /// [`Error::LeaseNotFound`], or an error that any call can return.
     pub async fn detach(
         &self,
         id: LeaseId,
@@ -202,14 +203,14 @@ impl Handle {
         self.applied(Request::Detach { id, items }).await
     }
 
-    /// Executes a host command: in one step it changes what the host keeps, and which lease holds the items. The store
-    /// must know what to do with it, for instance by
+    /// Executes a host command, which atomically changes the host's state and which lease holds the items. The store
+    /// must be able to execute the command, for instance through
     /// [`RedbBackend::host_tables`](crate::backend::RedbBackend::host_tables).
     ///
     /// # Errors
     ///
-    /// [`Error::LeaseNotFound`], [`Error::EmptyItem`], or an error of any call. After [`RequestError::Unknown`] the
-    /// command may have been executed. So it should be idempotent.
+    /// [`Error::LeaseNotFound`], [`Error::EmptyItem`], or an error that any call can return. After
+    /// [`RequestError::Unknown`] the command may have been executed, so it should be idempotent.
     pub async fn host(&self, command: HostCommand) -> Result<Replied, CallError> {
         let Response::Host { index, reply } = self.request(Request::Host(command)).await? else {
             unreachable!("unexpected response to Host")
@@ -223,7 +224,7 @@ impl Handle {
     ///
     /// # Errors
     ///
-    /// An error of any call.
+    /// Only the errors that any call can return; see `CallError`.
     pub async fn lookup(&self, id: LeaseId) -> Result<Option<LeaseStatus>, CallError> {
         let Response::Lookup(status) = self.request(Request::Lookup { id }).await? else {
             unreachable!("unexpected response to Lookup")
@@ -235,7 +236,7 @@ impl Handle {
     ///
     /// # Errors
     ///
-    /// [`Error::LeaseNotFound`], or an error of any call.
+    /// [`Error::LeaseNotFound`], or an error that any call can return.
     pub async fn time_to_live(&self, id: LeaseId) -> Result<Duration, CallError> {
         let Response::TimeToLive(found) = self.request(Request::TimeToLive { id }).await? else {
             unreachable!("unexpected response to TimeToLive")
@@ -250,7 +251,7 @@ impl Handle {
     ///
     /// # Errors
     ///
-    /// An error of any call.
+    /// Only the errors that any call can return; see `CallError`.
     pub async fn items(
         &self,
         id: LeaseId,
@@ -269,7 +270,7 @@ impl Handle {
     ///
     /// # Errors
     ///
-    /// An error of any call.
+    /// Only the errors that any call can return; see `CallError`.
     pub async fn leases(
         &self,
         order: LeaseOrder,
@@ -288,7 +289,7 @@ impl Handle {
     ///
     /// # Errors
     ///
-    /// An error of any call.
+    /// Only the errors that any call can return; see `CallError`.
     pub async fn lease_of(&self, item: impl Into<Item>) -> Result<Option<LeaseId>, CallError> {
         let Response::LeaseOf(holder) =
             self.request(Request::LeaseOf { item: item.into() }).await?
@@ -302,7 +303,7 @@ impl Handle {
     ///
     /// # Errors
     ///
-    /// An error of any call, such as [`RequestError::Unknown`] if the log did not follow in time.
+    /// An error that any call can return, such as [`RequestError::Unknown`] if the member is not promoted in time.
     pub async fn promote(&self) -> Result<(), CallError> {
         self.done(Request::Promote).await
     }
@@ -311,7 +312,7 @@ impl Handle {
     ///
     /// # Errors
     ///
-    /// An error of any call, such as [`RequestError::Unknown`] if the log did not follow in time.
+    /// An error that any call can return, such as [`RequestError::Unknown`] if the member is not demoted in time.
     pub async fn demote(&self) -> Result<(), CallError> {
         self.done(Request::Demote).await
     }
@@ -320,7 +321,7 @@ impl Handle {
     ///
     /// # Errors
     ///
-    /// If the engine has ended, and [`Error::EmptyItem`] at a remote client.
+    /// Fails if the engine has ended. A remote client cannot subscribe, and gets [`Error::EmptyItem`].
     pub async fn expired(&self) -> Result<Expired, CallError> {
         let (sender, batches) = mpsc::channel(crate::knobs::EXPIRED_BATCHES.get());
         let (reply, ready) = oneshot::channel();
@@ -347,7 +348,7 @@ impl Handle {
     ///
     /// The error with which the engine ended earlier, if it did.
     pub async fn stop(&self) -> Result<(), Arc<DriverError>> {
-        // Needs no permit. The engine may have exited already.
+        // A stop needs no permit. The send fails if the engine has already exited.
         let _ = self.calls.send(Call::Stop);
         self.engine.ended.wait().await
     }
@@ -383,17 +384,18 @@ impl Handle {
     ///
     /// # Errors
     ///
-    /// Its size and the limit, if it is too large.
+    /// The request's size and the limit, if the request is too large.
     pub fn check_size(&self, request: &Request) -> Result<(), RequestTooLarge> {
         limits::check_size(request, self.engine.max_request_bytes)
     }
 
-    /// Passes the typed cause to `handler` when a call through this handle or its later clones meets a size limit, or
-    /// at a remote client a quota, a limit, a ban, a failing connection or its deadline. The call itself can only return
-    /// [`Error::EmptyItem`], `NotPrimary` or `Unknown`. It replaces an earlier handler.
+    /// Sets a handler that gets the typed cause when a call through this handle or its later clones hits a size limit.
+    /// At a remote client the cause may also be a quota, a limit, a forbidden call, a failing connection or a timeout.
+    /// The call itself can only return [`Error::EmptyItem`], `NotPrimary` or `Unknown`. A second handler replaces the
+    /// first.
     ///
-    /// The handler runs in the calling task, before the call returns, and must not block. It also gets the causes that
-    /// the sessions, locks and watches on this handle meet, including those that they retry. To tell concurrent calls
+    /// The handler runs in the calling task, before the call returns, and must not block. It also gets the rejections
+    /// of the sessions, locks and watches on this handle, including those that they retry. To tell concurrent calls
     /// apart, give each a clone with its own handler.
     ///
     /// ```
@@ -426,13 +428,13 @@ impl Handle {
         REFUSED.into()
     }
 
-    /// The caller's clock, tasks and random numbers. Code that uses no others also runs under the simulator.
+    /// Returns the caller's clock, tasks and random numbers. Code that uses only these also runs under the simulator.
     #[must_use]
     pub fn executor(&self) -> &Executor {
         &self.engine.executor
     }
 
-    /// The same, except that a clock on tokio starts now.
+    /// Returns an executor like `executor`, except that on tokio its clock starts now.
     pub(super) fn fresh_executor(&self) -> Executor {
         if self.engine.is_simulated { self.executor().clone() } else { Executor::tokio() }
     }
@@ -448,7 +450,7 @@ impl Handle {
     ///
     /// # Errors
     ///
-    /// An error of any call.
+    /// Any `CallError`. Which rejections are possible depends on the request.
     pub async fn request(&self, request: Request) -> Result<Response, CallError> {
         if let Err(error) = self.check_size(&request) {
             return Err(self.refuse(Rejection::new(RejectionKind::TooLarge, error.to_string())));
@@ -479,7 +481,7 @@ impl Handle {
         // A lease must not expire because changes blocked on the disk hold all permits.
         let has_permit = !matches!(request, Request::Renew { .. });
         if has_permit {
-            // The driver releases it.
+            // The driver releases the permit when the request ends.
             self.acquire_permit().await?.forget();
         }
         let ticket = Ticket(self.number());

@@ -27,8 +27,8 @@ pub struct KeepAlive {
 impl KeepAlive {
     /// Returns when the lease is lost, with the reason. Later calls return the same reason immediately.
     ///
-    /// - Immediately if the engine has ended ([`CallError::Failed`], [`RequestError::Stopped`]), or if the task
-    ///   that renews the lease is gone, for instance with its runtime ([`CallError::Unattended`]).
+    /// - Immediately if the engine has ended ([`CallError::Failed`], [`RequestError::Stopped`]), or if the task that
+    ///   renews the lease was dropped, for instance because its runtime shut down ([`CallError::Unattended`]).
     /// - Within a third of the TTL if the lease was revoked, because the next renew is rejected.
     /// - Otherwise at the [`deadline`](Self::deadline) ([`RequestError::Unknown`], or the error of the last renew).
     ///   A call that waits during a system suspend returns within a second of the resume.
@@ -58,7 +58,8 @@ impl KeepAlive {
 
     /// The earliest time at which the lease can expire: one TTL after the last successful renew was requested.
     ///
-    /// It is on the clock given to [`Handle::keep_alive_on`]; that of [`Handle::keep_alive`] starts at that call.
+    /// The deadline is on the clock given to [`Handle::keep_alive_on`]. With [`Handle::keep_alive`], the clock starts
+    /// at that call.
     #[must_use]
     pub fn deadline(&self) -> Instant {
         lock(&self.probe.validity).deadline
@@ -105,10 +106,10 @@ impl Handle {
     ///
     /// # Errors
     ///
-    /// Those of the first [`renew`](Handle::renew).
+    /// The error of the first [`renew`](Handle::renew), if it fails.
     pub async fn keep_alive(&self, id: LeaseId) -> Result<KeepAlive, CallError> {
         let (guard, renewing) = self.keep_alive_on(Timer(self.fresh_executor()), id).await?;
-        // It ends when the guard is dropped.
+        // The renewing task ends when the guard is dropped.
         self.executor().spawn(renewing);
         Ok(guard)
     }
@@ -118,7 +119,7 @@ impl Handle {
     ///
     /// # Errors
     ///
-    /// Those of the first [`renew`](Handle::renew).
+    /// The error of the first [`renew`](Handle::renew), if it fails.
     pub async fn keep_alive_on<R: Runtime>(
         &self,
         runtime: R,
@@ -178,7 +179,7 @@ impl Drop for GuardLink {
     }
 }
 
-/// The clock of a [`Runtime`], without its type.
+/// The clock of a [`Runtime`], with its type erased.
 trait Clock: Send + Sync {
     fn read(&self) -> Instant;
     fn sleep(&self, until: Instant) -> Pin<Box<dyn Future<Output = ()> + Send + '_>>;
@@ -245,7 +246,7 @@ impl<R: Runtime> Lessee<R> {
         }
     }
 
-    /// A runtime may wake early.
+    /// Sleeps until `deadline`. It loops because a runtime may wake early.
     async fn sleep_until(&self, deadline: Instant) {
         while self.runtime.now() < deadline {
             self.runtime.sleep_until(deadline).await;

@@ -15,15 +15,15 @@ use crate::{Confirmation, Entry, LogIndex, MemberInput, Proposal, Role, StateAt,
 /// - at most one member leads in a term, and it is told the last index of earlier terms;
 /// - a member that stops leading, or restarts, leads again only in a later term.
 ///
-/// The guide to embedding has all rules, and what breaks without each. The driver [checks](crate::LogContract) those that
-/// it can see, and [`group_suite`](crate::testing::group_suite) tests the others. For a library with tasks of its own,
-/// use a [`Bridge`](super::Bridge) instead of implementing this.
+/// `docs/reference/contracts.md` lists all rules, and what breaks without each. The driver [checks](crate::LogContract)
+/// the rules that it can observe, and [`group_suite`](crate::testing::group_suite) tests the others. For a library with
+/// tasks of its own, use a [`Bridge`](super::Bridge) instead of implementing this trait.
 pub trait Log: Send + 'static {
     /// Starts the log, which must deliver the entries after `applied`. Called once, before any other call.
     ///
     /// # Errors
     ///
-    /// Why it cannot start. The engine is not opened then.
+    /// Why the log cannot start. Opening the engine then fails.
     fn start(&mut self, applied: LogIndex) -> Result<(), LogError>;
 
     /// Takes a proposal. Must not block. If it is committed, it appears among the committed entries.
@@ -33,9 +33,9 @@ pub trait Log: Send + 'static {
     /// [`LogEvent::Confirmed`].
     fn confirm(&mut self, confirmation: Confirmation);
 
-    /// Notes that everything up to `applied` is durable here, so the log need not keep it for this
-    /// member. With `RedbBackend::synced_by_host` it is durable with the next transaction of the log, which may
-    /// be the one that drops it.
+    /// Notes that everything up to `applied` is durable here, so the log need not keep those entries for this member.
+    /// With `RedbBackend::synced_by_host` they become durable only with the log's next transaction, which may be the
+    /// one that compacts them.
     fn applied(&mut self, applied: LogIndex);
 
     /// Notes that everything up to `applied` is applied, but [only in memory](crate::backend::Backend::defer). The log
@@ -53,22 +53,22 @@ pub trait Log: Send + 'static {
 
     /// Receives the snapshot that the log asked for with [`LogEvent::StateWanted`]. By default this does nothing.
     ///
-    /// It includes every index that [`applied`](Self::applied) or [`deferred`](Self::deferred) reported before that
-    /// event. It may lack entries that were delivered, so label it with its own `applied`, and keep the entries after
-    /// that. One call may answer several events.
+    /// The snapshot includes every index that [`applied`](Self::applied) or [`deferred`](Self::deferred) reported
+    /// before that event. It may lack entries that were delivered, so label it with its own `applied` index, and keep
+    /// the entries after that. One call may answer several events.
     fn state(&mut self, state: StateAt) {
         let _ = state;
     }
 
-    /// Returns the next event. Dropping the future must lose no event.
+    /// Returns the next event. It must be cancel-safe: dropping the future must lose no event.
     ///
     /// # Errors
     ///
     /// Why the log has ended. The engine ends with it.
     fn next(&mut self) -> impl Future<Output = Result<LogEvent, LogError>> + Send;
 
-    /// Waits until the log writes nothing more, as the engine ends. Called last, unless the engine is aborted. By
-    /// default there is nothing to wait for.
+    /// Waits until the log has finished all its writes, when the engine shuts down. This is the last call, and is
+    /// skipped if the engine is aborted. By default there is nothing to wait for.
     fn close(&mut self) -> impl Future<Output = ()> + Send {
         std::future::ready(())
     }
@@ -92,15 +92,15 @@ pub enum LogEvent {
         /// The read index.
         committed: Option<LogIndex>,
     },
-    /// This member is too far behind for entries and gets a snapshot.
+    /// This member lags too far to catch up from entries, so it receives a snapshot.
     Installed(StateAt),
-    /// Another member is too far behind for entries. The host gives the log a snapshot of this member's store,
+    /// Another member lags too far to catch up from entries. The host gives the log a snapshot of this member's store,
     /// [`Backend::whole_state`](crate::backend::Backend::whole_state), through [`Log::state`].
     StateWanted,
 }
 
 impl LogEvent {
-    /// The member's input; `None` if the event is for its host.
+    /// Converts the event to the member's input, or returns `None` if the event is for the host.
     #[must_use]
     pub fn into_input(self) -> Option<MemberInput> {
         Some(match self {

@@ -1,5 +1,5 @@
-//! The only async code. It waits, feeds the [`Member`](crate::Member), executes the outputs in order, and decides
-//! nothing.
+//! The async driver of a [`Member`](crate::Member). It waits for events, feeds them to the member, and executes the
+//! outputs in order. All decisions about leases are the member's.
 //!
 //! ```text
 //!   Handle ──requests──▶ ┌────────┐ ──commit──▶ Backend (blocking, one at a time)

@@ -9,10 +9,10 @@ use crate::backend::RedbBackend;
 /// Opens or creates the lease store at `path`, and runs a lease engine on it until it is
 /// [stopped](Handle::stop) or its last handle is dropped.
 ///
-/// The engine is a single member, so it is the primary immediately. Every lease in the store then lasts for its TTL and
-/// [`Config::extend`]. The engine is a task of the current tokio runtime. If the runtime shuts down, the engine ends
-/// with it; everything acknowledged before is in the store. If [`Config::hash_key`] or [`Config::id_salt`] is `None`,
-/// it is generated randomly.
+/// The engine is a single member, so it is the primary immediately. Every lease in the store then lasts for its TTL, or
+/// the time left at its last checkpoint, plus [`Config::extend`]. The engine is a task of the current tokio runtime. If
+/// the runtime shuts down, the engine ends with it; everything acknowledged before is in the store. If
+/// [`Config::hash_key`] or [`Config::id_salt`] is `None`, it is generated randomly.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -37,9 +37,9 @@ use crate::backend::RedbBackend;
 ///
 /// # Panics
 ///
-/// Outside of a tokio runtime, and in one whose timers are not enabled.
+/// If called outside of a tokio runtime, or in one whose timers are not enabled.
 pub async fn open(path: impl AsRef<Path>, config: Config) -> Result<Handle, DriverError> {
-    // Before the store is created.
+    // Check the settings first, so that invalid ones create no store.
     config.check()?;
     let path = path.as_ref().to_owned();
     let store = TokioRuntime::new().run_blocking(move || RedbBackend::open(path)).await?;
@@ -51,7 +51,7 @@ pub async fn open(path: impl AsRef<Path>, config: Config) -> Result<Handle, Driv
 ///
 /// # Errors
 ///
-/// Those of [`open`].
+/// The same errors as [`open`].
 ///
 /// # Panics
 ///
@@ -65,7 +65,7 @@ pub async fn open_store(store: RedbBackend, config: Config) -> Result<Handle, Dr
 ///
 /// # Errors
 ///
-/// Those of [`open`].
+/// The same errors as [`open`].
 ///
 /// # Panics
 ///
@@ -83,7 +83,7 @@ async fn run(
     config: Config,
     prepare: impl FnOnce(Whole) -> Whole,
 ) -> Result<Handle, DriverError> {
-    // Not the store's salt, which would repeat after a restore from backup.
+    // Generate a new salt, because the store's salt would repeat lease IDs after a restore from backup.
     let config = config.with_drawn_keys();
     let runtime = TokioRuntime::new();
     let log = LocalLog::new();

@@ -37,7 +37,8 @@ impl ExecutorPlatform for Pinned {
     }
 }
 
-/// A runtime that has shut down drops a new task without polling it. The task then moves to the caller's runtime.
+/// A task that was not polled yet. A runtime that has shut down drops a new task without polling it, and this wrapper
+/// then moves the task to the caller's runtime.
 struct Unstarted(Option<Task<'static>>);
 
 impl Unstarted {

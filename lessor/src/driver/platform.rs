@@ -1,4 +1,4 @@
-//! The seam below an executor.
+//! The interface between an executor and its platform: tokio or the simulator.
 
 use std::pin::Pin;
 
@@ -8,7 +8,7 @@ use crate::{Instant, Item, LogIndex};
 pub trait ExecutorPlatform: Send + Sync {
     /// Reads the clock.
     fn now(&self) -> Instant;
-    /// Must not return early.
+    /// Sleeps until `deadline`, and must not return early.
     fn sleep_until(&self, deadline: Instant) -> Task<'_>;
     /// Runs a detached task.
     fn spawn(&self, task: Task<'static>);
@@ -16,28 +16,28 @@ pub trait ExecutorPlatform: Send + Sync {
     fn spawns_on_current_runtime(&self) -> bool {
         false
     }
-    /// Draws a number.
+    /// Returns a random number.
     fn random(&self) -> u64;
-    /// Lets the simulator aim its faults.
+    /// Reports a client's progress, so that the simulator can time its faults.
     fn report(&self, _milestone: Milestone<'_>) {}
 }
 
 /// A boxed future.
 pub type Task<'a> = Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
 
-/// A step of a client, at which the simulator aims faults or which it reports.
+/// A step of a client, which the simulator reports or uses to time a fault.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Milestone<'a> {
-    /// It starts to wait for the lock or election of this name.
+    /// The client starts to wait for the lock or election of this name.
     Waiting(&'a Item),
-    /// Its place in a queue is decided.
+    /// The client's position in a queue is decided.
     Queued,
-    /// It got the lock or won the election of this name, with this token.
+    /// The client got the lock or won the election of this name, with this token.
     Acquired(&'a Item, LogIndex),
-    /// It stops waiting for this name, or gives up the lock with this token.
+    /// The client stops waiting for this name, or releases the lock with this token.
     Left(&'a Item, Option<LogIndex>),
-    /// Its own watch of this item or prefix has lagged, and starts over.
+    /// The client's own watch of this item or prefix has lagged, and starts over.
     Lagged(&'a Item),
-    /// It found a lease or a lock valid.
+    /// The client checked a lease or a lock, and found it valid.
     Checked,
 }

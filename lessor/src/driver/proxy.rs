@@ -14,7 +14,7 @@ pub use super::watchers::{QUEUES, Scope, Watcher};
 use super::{Executor, Handle, Rejection, TokioRuntime};
 use crate::{Error, Request, RequestError, Response};
 
-/// What a handle returns for a call that is not served to it. [`Error`] cannot have a variant of its own for that.
+/// The error for a call that a limit, a quota or a permission forbids. [`Error`] cannot get a new variant.
 pub const REFUSED: RequestError = RequestError::Refused(Error::EmptyItem);
 
 /// Takes the calls of a handle in place of a driver. Dropping it ends the handle.
@@ -22,7 +22,7 @@ pub struct Proxy(DriverSide);
 
 /// A call to pass on to a member. Requests and watches share one range of IDs.
 pub enum ProxyCall {
-    /// A request, and where its response and the cause of a failure go.
+    /// A request, with the channels for its response and for the cause of a failure.
     Request(u64, Request, Responder, CauseSender),
     /// A new watch.
     Watch(u64, Watcher),
@@ -30,10 +30,10 @@ pub enum ProxyCall {
     Cancel(u64),
 }
 
-/// Takes the response to a request.
+/// The channel for the response to a request.
 pub type Responder = oneshot::Sender<Result<Response, RequestError>>;
 
-/// Takes the cause of a failure before its response, if the handle asks for causes.
+/// The channel for the cause of a failure, if the handle has a rejection handler. Send the cause before the response.
 pub type CauseSender = Option<oneshot::Sender<Rejection>>;
 
 impl Proxy {
@@ -57,7 +57,7 @@ impl Proxy {
                 Call::Watch(id, watcher) => return Some(ProxyCall::Watch(id, watcher)),
                 Call::Forget(ticket) => return Some(ProxyCall::Cancel(ticket.0)),
                 Call::Unwatch(id) => return Some(ProxyCall::Cancel(id)),
-                // A subscriber can hold back revokes.
+                // A remote client may not subscribe, because a subscriber can hold back revokes.
                 Call::Subscribe { reply, .. } => {
                     let _ = reply.send(Err(REFUSED));
                 }

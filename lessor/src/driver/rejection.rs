@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-/// Why a call was not served; see [`Handle::on_rejection`](super::Handle::on_rejection). Its text gives the values and
+/// Why a call was rejected; see [`Handle::on_rejection`](super::Handle::on_rejection). Its message gives the values and
 /// the remedy.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{message}")]
@@ -20,7 +20,7 @@ pub enum RejectionKind {
     TooLarge,
     /// The server's storage quota is used up. Retryable.
     Quota,
-    /// The client has its most watches, or a member its most connections. Retryable.
+    /// The client has reached its limit of watches, or a member its limit of connections. Retryable.
     Limit,
     /// A remote client may not make this call.
     Forbidden,
@@ -33,7 +33,7 @@ pub enum RejectionKind {
 }
 
 impl Rejection {
-    /// Only for lessor's own hosts; not a stable API.
+    /// Creates a rejection. Only for lessor's own hosts; not a stable API.
     #[doc(hidden)]
     pub fn new(kind: RejectionKind, message: impl Into<String>) -> Self {
         Self { kind, message: message.into() }

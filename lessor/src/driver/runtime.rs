@@ -1,4 +1,4 @@
-//! Time and threads for the driver. Only here is a clock read.
+//! The clock, the timers and the blocking threads of a driver.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -135,7 +135,7 @@ mod tests {
 
     use super::*;
 
-    /// Otherwise a job of a thousand chunks would take a second longer.
+    /// A deadline in the past must return immediately, or a job of a thousand chunks would take a second longer.
     #[test]
     fn past_deadline_needs_no_timer() {
         let runtime = TokioRuntime::new();

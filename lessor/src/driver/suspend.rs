@@ -1,4 +1,5 @@
-//! A clock that counts system suspend. A client needs one: its lease runs out at the leader while it sleeps.
+//! A clock that counts system suspend. A client needs one, because its lease runs out at the leader while the client's
+//! machine is suspended.
 
 use std::sync::Mutex;
 use std::time::Duration;

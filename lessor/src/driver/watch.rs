@@ -10,10 +10,11 @@ use super::{CallError, Handle, Milestone, may_succeed_later};
 use crate::knobs;
 use crate::{Item, LogIndex};
 
-/// The holders of an item or a prefix, then every change in log order. Like a handle, it keeps the engine running.
+/// A watch reports the current holders of an item or a prefix, and then every change in log order. Like a handle, it
+/// keeps the engine running.
 ///
-/// It follows the local member's store, at a follower too, so it can trail the leader. If 4,096 events are unread, or
-/// the member installs a snapshot, it reports [`WatchEvent::Lagged`] and starts over.
+/// The watch follows the local member's store, even at a follower, so it can trail the leader. If 4,096 events are
+/// unread, or the member installs a snapshot, the watch reports [`WatchEvent::Lagged`] and starts over.
 #[derive(Debug)]
 pub struct Watch {
     handle: Handle,
@@ -26,8 +27,8 @@ impl Handle {
     ///
     /// # Errors
     ///
-    /// If the engine has ended. At a remote client also `NotPrimary` after its request timeout, and `EmptyItem` beyond
-    /// its [limits](Self::on_rejection).
+    /// Fails if the engine has ended. A remote client also gets `NotPrimary` after its request timeout, and `EmptyItem`
+    /// if it exceeds its [limits](Self::on_rejection).
     pub async fn watch(&self, item: impl Into<Item>) -> Result<Watch, CallError> {
         self.watch_once(Scope::Item(item.into()), LogIndex(0)).await
     }
@@ -41,7 +42,8 @@ impl Handle {
         self.watch_once(Scope::Prefix(prefix.into()), LogIndex(0)).await
     }
 
-    /// Waits through any outage. Each timeout of a remote client reports its cause.
+    /// Starts a watch at `min_index` or later, and retries through any outage. A remote client reports the cause of
+    /// each timeout.
     pub(crate) async fn watch_from(
         &self,
         scope: Scope,
@@ -81,8 +83,9 @@ impl Watch {
         Ok(WatchEvent::Lagged)
     }
 
-    /// The log index up to which the member had stored entries with the last event. Changes that were stored together
-    /// share one, so it is not a fencing token. It falls only with a lag, after a recovery of the cluster has lost entries.
+    /// Returns the index up to which the member had stored entries at the last event. Changes that were stored together
+    /// share one index, so it is not a fencing token. It decreases only with a `Lagged` event, after a recovery of the
+    /// cluster has lost entries.
     #[must_use]
     pub fn index(&self) -> LogIndex {
         self.subscription.index
@@ -97,7 +100,7 @@ impl Watch {
     }
 }
 
-/// A watch until it lags.
+/// One uninterrupted stream of watch events. It ends when the watcher lags.
 #[derive(Debug)]
 pub struct Subscription {
     id: u64,
@@ -108,7 +111,7 @@ pub struct Subscription {
 }
 
 impl Subscription {
-    /// Waits for the first event. Up to `capacity` may be unread.
+    /// Starts a subscription and waits for its first event. Up to `capacity` events may be unread.
     ///
     /// # Errors
     ///
@@ -135,7 +138,7 @@ impl Subscription {
         Ok(this)
     }
 
-    /// `None` once it has lagged or the engine has ended.
+    /// Returns the next event, or `None` once the subscription has lagged or the engine has ended.
     pub async fn recv(&mut self) -> Option<(LogIndex, WatchEvent)> {
         if let Some(first) = self.first.take() {
             return Some((self.index, first));
@@ -146,7 +149,7 @@ impl Subscription {
 
 impl Drop for Subscription {
     fn drop(&mut self) {
-        // Closed first, or the driver could activate it after the removal.
+        // Close the channel first, or the driver could activate the watcher after its removal.
         self.events.close();
         if let Some(calls) = self.calls.upgrade() {
             // The engine may have ended.

@@ -31,7 +31,7 @@ pub enum WatchEvent {
 pub enum Scope {
     /// One item.
     Item(Item),
-    /// Those that start with these bytes.
+    /// All items whose keys start with these bytes.
     Prefix(Item),
     /// The item that is last in this half-open range within [`QUEUES`] when the watch starts.
     Last(Item, Item),
@@ -40,13 +40,13 @@ pub enum Scope {
 /// A watch, as the driver gets it.
 #[derive(Debug)]
 pub struct Watcher {
-    /// What it watches.
+    /// The items to watch.
     pub scope: Scope,
-    /// It starts once the member has persisted this index.
+    /// The watch starts once the member has persisted this index.
     pub min_index: LogIndex,
-    /// Closed if the watcher lags.
+    /// The channel for events, which is closed if the watcher lags.
     pub sender: mpsc::Sender<(LogIndex, WatchEvent)>,
-    /// Takes the reason if a proxy cannot start it.
+    /// The channel for the reason, if a proxy cannot start the watch.
     pub failure: oneshot::Sender<(RequestError, Rejection)>,
 }
 
@@ -66,7 +66,7 @@ struct Commit {
     applied: LogIndex,
     reset: bool,
     events: Vec<(Item, WatchEvent)>,
-    /// Watchers that start with the state after it.
+    /// The watchers that start with the state after this commit.
     starting: Vec<(u64, Watcher, Holders)>,
 }
 
@@ -116,7 +116,7 @@ impl Watchers {
         }
     }
 
-    /// A transaction goes to the backend.
+    /// Collects the events of a transaction that is passed to the backend.
     pub(super) fn handle_commit(&mut self, transaction: &Transaction) {
         let is_wanted =
             |item: &Item| item.key().starts_with(QUEUES) || self.matching(item).next().is_some();
@@ -142,7 +142,7 @@ impl Watchers {
         self.in_flight = Some(Commit { applied, reset, events, starting: Vec::new() });
     }
 
-    /// That transaction is durable.
+    /// Delivers the events of the commit in flight, which is now durable.
     pub(super) fn handle_persisted(&mut self) {
         let commit = self.in_flight.take().expect("a commit is in flight");
         self.persisted = commit.applied;
