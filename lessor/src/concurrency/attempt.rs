@@ -4,7 +4,7 @@
 //! 2. Claim a *ticket* item that is named after the token, then detach the arrival.
 //! 3. Wait for the other arrivals to go, since they may turn into lower tickets, and then for all lower tickets.
 //!
-//! A lock without contenders is granted after step 1. If a quota then refuses its ticket, the arrival holds it.
+//! A lock without contenders is granted after step 1. If a quota then rejects the ticket, the arrival holds the lock.
 //!
 //! A waiter watches only its predecessor, so a handover takes one commit and wakes one task. No item is used twice, so a
 //! delayed detach cannot release a later lock. Reads are local, but never older than the attempt's last write or read.
@@ -32,25 +32,25 @@ pub(super) enum Mode {
 
 /// The caller's side of an attempt.
 pub(super) struct Started {
-    /// Closed without a token if the attempt fails, after it has cleaned up.
+    /// Receives the fencing token. If the attempt fails, the channel closes without a token after the cleanup.
     pub(super) token: oneshot::Receiver<LogIndex>,
     /// Dropping it cancels the wait or releases the lock.
     pub(super) ended: SetOnDrop,
     pub(super) released: oneshot::Receiver<Result<(), Error>>,
 }
 
-/// Runs in a task of its own, so that it cleans up after a caller that cancels.
+/// One attempt to take a lock. It runs in a task of its own, so that it can clean up after a caller that cancels.
 pub(super) struct Attempt {
     lease: Arc<SessionLease>,
     queue: Queue,
     ended: Latch,
     token: Option<oneshot::Sender<LogIndex>>,
-    /// The newest state that it has written or read.
+    /// The newest log index that the attempt has written or read.
     index: LogIndex,
     items: Vec<Item>,
     /// Items of which a claim may still be in flight.
     in_doubt: Vec<Item>,
-    /// Whether it has missed changes while it waited.
+    /// Whether the attempt's watch has missed changes while it waited.
     has_lagged: bool,
 }
 
@@ -74,13 +74,14 @@ impl Attempt {
             let _unattended = unattended;
             let Err(reason) = attempt.lease.ended.clone().or(attempt.run(mode)).await;
             attempt.ended.set(reason);
-            // The caller may not wait for it.
+            // The caller may not be waiting for the result.
             let _ = release.send(attempt.clean_up().await);
         });
         Started { token, ended: SetOnDrop(ended, Error::LockLost), released }
     }
 
-    /// Writes are never cancelled, since that would leave them in doubt. [`Error::LockLost`] also ends a `try_lock`.
+    /// Takes the lock and holds it until the attempt ends. Writes are never cancelled, since that would leave their
+    /// outcome unknown. A `try_lock` that finds the lock taken also ends with [`Error::LockLost`].
     async fn run(&mut self, mode: Mode) -> Result<Infallible, Error> {
         let arrival = self.queue.arrival(&self.lease.attempt_id());
         let token = self.claim(&arrival).await?;
@@ -124,8 +125,8 @@ impl Attempt {
         removed.await
     }
 
-    /// Whether there is no other arrival, and whether there is a lower ticket. An arrival becomes a ticket, so they
-    /// must be read in this order.
+    /// Returns whether there is no other arrival, and whether there is a lower ticket. An arrival becomes a ticket, so
+    /// they must be read in this order.
     async fn inspect(&mut self, own: &Item, token: LogIndex) -> Result<(bool, bool), Error> {
         let (start, end) = self.queue.arrivals();
         let is_alone = self.last((start.clone(), end)).await?.is_some_and(|(last, _)| last == *own)
@@ -145,7 +146,8 @@ impl Attempt {
         self.drain(tickets).await
     }
 
-    /// A recovery of the cluster that has lost the predecessor's ticket has lost this one too.
+    /// Checks after a lag that this attempt's ticket still exists. A recovery of the cluster that has lost the
+    /// predecessor's ticket has lost this one too.
     async fn confirm_ticket(&mut self, token: LogIndex) -> Result<(), Error> {
         if self.has_lagged {
             let own = (self.queue.ticket(token), self.queue.ticket(LogIndex(token.0 + 1)));
@@ -176,7 +178,7 @@ impl Attempt {
     async fn claim(&mut self, item: &Item) -> Result<LogIndex, Error> {
         self.ended.check()?;
         let (result, is_in_doubt) = self.lease.claim(item).await;
-        // The refusal of a retry says nothing about the earlier copy.
+        // Even if a retry was rejected, the earlier request may still be applied.
         if result.is_ok() || is_in_doubt {
             self.items.push(item.clone());
         }
@@ -204,7 +206,8 @@ impl Attempt {
         Ok(())
     }
 
-    /// A delayed copy of a claim would block the queue. Removes such items for as long as the session lasts.
+    /// Keeps detaching the items in doubt for as long as the session lasts, because a delayed copy of a claim would
+    /// otherwise block the queue.
     fn sweep(&mut self) {
         for item in self.in_doubt.extract_if(.., |item| !self.items.contains(item)) {
             let lease = self.lease.clone();
@@ -226,7 +229,7 @@ fn is_refusal(error: &Error) -> bool {
     *error == Error::Call(REFUSED.into())
 }
 
-/// Fails once an item of the session is gone. A client that has its most watches polls, and so keeps its lock.
+/// Fails once an item of the session is gone. A client at its watch limit polls instead, and so keeps its lock.
 async fn removal(lease: &SessionLease, item: Item, index: LogIndex) -> Result<Infallible, Error> {
     loop {
         let Err(error) = watch_removal(lease, item.clone(), index).await;
@@ -274,7 +277,7 @@ async fn keep_detached(
     }
 }
 
-/// In place of a watch that was refused.
+/// How often to poll when a watch was rejected.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long `try_lock` waits to learn whether a simultaneous contender came first.
 const TIE_TIMEOUT: Duration = Duration::from_secs(1);

@@ -25,7 +25,7 @@ pub struct Leadership(MutexGuard);
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Leader {
-    /// What it campaigned with.
+    /// The value that the leader campaigned with.
     pub value: Vec<u8>,
     /// Its [fencing token](MutexGuard::token).
     pub token: LogIndex,
@@ -40,7 +40,7 @@ pub struct Observation {
     queue: Queue,
     /// What `recv` returned last.
     reported: Option<Option<Leader>>,
-    /// The highest token so far. A delayed request can briefly bring back an announcement up to it.
+    /// The highest token so far. A delayed request can briefly bring back an announcement with this or a lower token.
     newest: LogIndex,
 }
 
@@ -54,7 +54,8 @@ impl Election {
         Ok(Self { queue: Queue::new("election", name.as_ref())?, session: session.clone() })
     }
 
-    /// Waits to be elected, and announces a value of up to 16 KiB, such as an address. Dropping the future withdraws.
+    /// Waits to be elected, and announces a value of up to 16 KiB, such as an address. Dropping the future withdraws
+    /// the candidate.
     ///
     /// # Errors
     ///
@@ -69,7 +70,7 @@ impl Election {
             .map(Leadership)
     }
 
-    /// The current leader. To be up to date at any member it writes an empty log entry, so prefer
+    /// Returns the current leader. To be up to date at any member, each call writes an empty log entry, so prefer
     /// [`observe`](Self::observe) to polling.
     ///
     /// # Errors
@@ -78,7 +79,7 @@ impl Election {
     pub async fn leader(&self) -> Result<Option<Leader>, Error> {
         let mut observation = self.observe().await?;
         let Some(leader) = observation.recv().await? else { return Ok(None) };
-        // Without a ticket it has resigned.
+        // A leader without a ticket has resigned.
         let lease = &self.session.lease;
         let ticket = Scope::Item(self.queue.ticket(leader.token));
         let watch = lease.handle.watch_from(ticket, observation.watch.index());

@@ -13,9 +13,9 @@ pub enum Error {
     #[error("the name has {length} bytes, but the limit is {limit}; shorten or hash it")]
     #[non_exhaustive]
     NameTooLong {
-        /// In bytes.
+        /// The length of the name, in bytes.
         length: usize,
-        /// In bytes.
+        /// The maximum length, in bytes.
         limit: usize,
     },
     /// A candidate's value is over its limit.
@@ -24,9 +24,9 @@ pub enum Error {
     )]
     #[non_exhaustive]
     ValueTooLong {
-        /// In bytes.
+        /// The length of the value, in bytes.
         length: usize,
-        /// In bytes.
+        /// The maximum length, in bytes.
         limit: usize,
     },
     /// The lease was revoked or not renewed in time, or the engine has ended.

@@ -1,4 +1,4 @@
-//! An end that many tasks can await.
+//! A one-time signal, with a reason, that many tasks can await.
 
 use std::sync::{Arc, OnceLock};
 
@@ -15,7 +15,7 @@ pub(super) struct Latch(Arc<(OnceLock<Error>, Notify)>);
 pub(super) struct SetOnDrop(pub(super) Latch, pub(super) Error);
 
 impl Latch {
-    /// Returns the first reason that was set.
+    /// Sets the latch unless it is set already, and returns the first reason that was set.
     pub(super) fn set(&self, reason: Error) -> Error {
         let first = self.0.0.get_or_init(|| reason).clone();
         self.0.1.notify_waiters();

@@ -21,18 +21,20 @@ impl Mutex {
         Ok(Self { queue: Queue::new("lock", name.as_ref())?, session: session.clone() })
     }
 
-    /// Waits for the lock, in the order in which the requests reached the log. Dropping the future leaves the queue.
+    /// Waits for the lock. Callers get it in the order in which their requests reached the log. Dropping the future
+    /// removes the caller from the queue.
     ///
     /// # Errors
     ///
-    /// If the session or the engine ends, or [`Error::Call`] if a [quota or limit](crate::driver::Handle::on_rejection)
-    /// refuses it. No refusal takes away a lock that was granted.
+    /// Fails if the session or the engine ends, or with [`Error::Call`] if a
+    /// [quota or limit](crate::driver::Handle::on_rejection) rejects a request. A rejection never takes away a lock
+    /// that was granted.
     pub async fn lock(&self) -> Result<MutexGuard, Error> {
         MutexGuard::acquire(&self.session, &self.queue, Mode::Lock).await
     }
 
-    /// Takes the lock unless another caller holds it or came first. Of simultaneous callers one wins, unless another
-    /// stalls for a second during its call.
+    /// Takes the lock, or returns `None` if another caller holds it or came first. One of several simultaneous callers
+    /// wins, unless another of them stalls for a second during its call.
     ///
     /// # Errors
     ///

@@ -26,11 +26,11 @@ pub struct Session {
 /// What background tasks share, without keeping the session open.
 pub(super) struct SessionLease {
     pub(super) handle: Handle,
-    /// Spawns on the runtime that renews the lease, so no task can be lost while the items that it cleans up stay.
+    /// Spawns on the runtime that renews the lease, so a cleanup task cannot be dropped while its items stay alive.
     pub(super) executor: Executor,
     pub(super) id: LeaseId,
     pub(super) ended: Latch,
-    /// [`Error::SessionClosed`] if the revoke succeeded.
+    /// The outcome of the revoke: [`Error::SessionClosed`] if it succeeded.
     revoked: Latch,
     probe: Probe,
     attempts: AtomicU64,
@@ -38,7 +38,7 @@ pub(super) struct SessionLease {
 
 impl Session {
     /// Grants a lease and keeps it alive. The TTL is how long a dead holder blocks its locks. A session survives an
-    /// outage of about half of it.
+    /// outage of about half the TTL.
     ///
     /// # Errors
     ///
@@ -85,7 +85,7 @@ impl Session {
         Ok(session)
     }
 
-    /// Its lease, to which you may attach items of your own.
+    /// Returns the session's lease, to which you may attach items of your own.
     #[must_use]
     pub fn lease(&self) -> LeaseId {
         self.lease.id
@@ -109,7 +109,7 @@ impl Session {
         }
     }
 
-    /// Invalidates all its guards, then revokes the lease. Idempotent.
+    /// Invalidates all guards of the session, then revokes the lease. Idempotent.
     ///
     /// # Errors
     ///
@@ -135,12 +135,12 @@ impl SessionLease {
         }
     }
 
-    /// Unique in the cluster.
+    /// Returns an ID for a new attempt, which is unique in the cluster.
     pub(super) fn attempt_id(&self) -> String {
         format!("{}.{}", self.id, self.attempts.fetch_add(1, Ordering::Relaxed))
     }
 
-    /// Returns the result, and whether a copy of the request may still be applied later.
+    /// Claims an item. Returns the result, and whether a copy of the request may still be applied later.
     pub(super) async fn claim(&self, item: &Item) -> (Result<LogIndex, Error>, bool) {
         let mut is_in_doubt = false;
         let on_error = |error| is_in_doubt |= error == CallError::Request(RequestError::Unknown);
@@ -201,5 +201,5 @@ async fn retry_with_timeout<T, F: Future<Output = Result<T, CallError>>>(
 
 const MIN_BACKOFF: Duration = Duration::from_millis(20);
 const MAX_BACKOFF: Duration = Duration::from_millis(500);
-/// For opening and closing.
+/// The timeout for opening and for closing a session.
 const TIMEOUT: Duration = Duration::from_secs(30);
