@@ -46,7 +46,7 @@ pub(crate) mod state;
 pub enum Record<S = Start, I = MemberInput> {
     /// The first record of each file: the member's state.
     Start(S),
-    /// The member is about to handle this.
+    /// An input that the member is about to handle.
     Input {
         /// The time passed with the input.
         now: Instant,
@@ -55,7 +55,7 @@ pub enum Record<S = Start, I = MemberInput> {
     },
     /// Consecutive outputs of the member.
     Outputs {
-        /// How many.
+        /// The number of outputs.
         count: u32,
         /// Their [`Checksum`].
         checksum: u32,
@@ -106,15 +106,15 @@ pub struct Writer {
 /// The base for delta-encoding the next record.
 #[derive(Clone, Copy, Debug, Default)]
 struct Last {
-    /// The clock of the record before, in nanoseconds.
+    /// The time of the previous record, in nanoseconds.
     time: u64,
-    /// The ticket of the renew before.
+    /// The ticket of the previous renew.
     ticket: u64,
     confirmation: u64,
 }
 
 impl Last {
-    /// Renews dominate, so their two inputs have a short form: kind, delta and payload.
+    /// Returns the short form (kind, delta and payload) of a renew or a ReadIndex response, the most frequent inputs.
     fn short(&mut self, input: &MemberInput) -> Option<(u8, u64, u64)> {
         let step = |last: &mut u64, now: u64| now.wrapping_sub(core::mem::replace(last, now));
         if let MemberInput::Request { ticket, request: Request::Renew { id } } = input {
@@ -219,7 +219,7 @@ impl Writer {
         }
     }
 
-    /// The difference to the time of the record before, modulo 2^64: a request may be older.
+    /// Returns the time since the previous record. It wraps modulo 2^64, because a request may carry an earlier time.
     fn since_last(&mut self, now: Instant) -> u64 {
         let last = core::mem::replace(&mut self.last.time, now.as_nanos());
         now.as_nanos().wrapping_sub(last)
@@ -344,7 +344,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// The records, in order. None follows one that cannot be read.
+/// Yields the records in order, and ends at the first one that cannot be read.
 impl Iterator for Reader<'_> {
     type Item = Record;
 
@@ -397,7 +397,7 @@ impl Checksum {
         postcard::serialize_with_flavor(output, self).expect("checksumming cannot fail");
     }
 
-    /// The checksum of all that was added, of 24 bits.
+    /// Returns the 24-bit checksum of everything that was added.
     #[must_use]
     pub fn finish(mut self) -> u32 {
         self.mix(self.word ^ u64::from(self.filled) << 56);

@@ -1,7 +1,7 @@
 //! A member's state as recording format 5 stores it.
 //!
-//! postcard is positional: any change to the order or the types below needs a new format number. The working
-//! structs convert to and from these records, and so are free to change. Their fields document the meaning.
+//! postcard is positional: any change to the order or the types below needs a new format number. The working structs
+//! convert to and from these records, and so are free to change. See their fields for what each value means.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -15,7 +15,7 @@ use crate::{
     MemberId, Output, Request, Term, Ticket, Ttl,
 };
 
-/// `L` encodes as [`Lessor`].
+/// The record of a member. `L` must encode as [`Lessor`].
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Member<L> {
     pub(crate) lessor: L,
