@@ -17,7 +17,7 @@ pub struct BackendViolation {
 }
 
 impl BackendViolation {
-    /// The rule's name in the guide to embedding, such as `durable`.
+    /// Returns the rule's name in `docs/reference/contracts.md`, such as `durable`.
     #[must_use]
     pub fn rule(&self) -> &'static str {
         self.rule
@@ -26,19 +26,20 @@ impl BackendViolation {
 
 /// How [`BackendSuite`] writes and reads the values that a host keeps with its leases.
 ///
-/// A value must end when a `RangeDelete` has an item of the command that has put it last, and only then.
+/// Your store must delete a value exactly when a `RangeDelete` contains an item of the command that last wrote it.
 pub trait HostValues<B> {
-    /// Your command that sets a key, whether it exists or not.
+    /// Builds your host command that sets a key, whether the key exists or not.
     fn put(&self, key: &str, value: &str, lease: Option<LeaseId>) -> HostCommand;
 
-    /// Your reply to that command, if it has this index and replaces this value. It is empty if you send none.
+    /// Returns the reply that your store gives to a `put` at `index` that replaces this value, or an empty vector if
+    /// your store sends no replies.
     fn reply(&self, index: LogIndex, replaced: Option<&str>) -> Vec<u8>;
 
     /// Reads a key, as your application does.
     ///
     /// # Errors
     ///
-    /// Those of the store, which fail the suite.
+    /// Any error of the store, which fails the suite.
     fn get(&self, store: &mut B, key: &str) -> Result<Option<String>, BackendError>;
 }
 
@@ -63,8 +64,8 @@ pub struct BackendSuite<'a, B> {
 }
 
 impl<'a, B: Backend> BackendSuite<'a, B> {
-    /// `open` opens the same store each time, which is empty at first. The suite also calls it while the store is open,
-    /// and it must then fail without waiting for long.
+    /// Creates a suite. `open` must open the same store each time, which is empty at first. The suite also calls `open`
+    /// while the store is open, and that call must fail without waiting for long.
     pub fn new(open: impl FnMut() -> Result<B, BackendError> + 'a) -> Self {
         Self { open: Box::new(open), values: None, examples: &[], checks_lock: true }
     }
@@ -74,7 +75,7 @@ impl<'a, B: Backend> BackendSuite<'a, B> {
         Self { values: Some(Box::new(values)), ..self }
     }
 
-    /// `seed` determines the workload, which has some 300 commits and 60 restarts.
+    /// Runs the suite. `seed` determines the workload, which has some 300 commits and 60 restarts.
     ///
     /// # Errors
     ///
@@ -96,10 +97,10 @@ impl<B> fmt::Debug for BackendSuite<'_, B> {
     }
 }
 
-/// A part of [`BackendSuite`]. **It does not check** that only one engine can open the store, nor what host commands and
-/// range deletes do to your own tables.
+/// Runs a subset of [`BackendSuite`]. **It does not check** that only one engine can open the store, nor what host
+/// commands and range deletes do to your own tables.
 ///
-/// `open` opens the same store each time, which is empty at first. The suite drops one before it opens the next.
+/// `open` must open the same store each time, which is empty at first. The suite drops the store before it reopens it.
 /// `commands` are examples of your host commands, if you have any; the suite sets their leases. `seed` determines the
 /// workload.
 ///
@@ -151,12 +152,12 @@ impl<B: Backend> Run<'_, B> {
         Ok(())
     }
 
-    /// `rule` is broken if the store does not have the model's state.
+    /// Opens the store, and reports `rule` as broken if the store does not have the model's state.
     fn open(&mut self, rule: &'static str) -> Result<B, BackendViolation> {
         let mut store = succeeds(rule, (self.open)())?;
         let salt = self.check(rule, &mut store)?.id_salt;
         same("salt", "the salt", &salt, self.salt.get_or_insert(salt))?;
-        // An engine that only renews never commits, so a lock from the first write on is too late.
+        // An engine that only renews never commits, so a lock that is taken at the first write comes too late.
         if self.checks_lock && (self.open)().and_then(|mut second| second.load()).is_ok() {
             return Err(violation(
                 "exclusive",
@@ -179,7 +180,7 @@ impl<B: Backend> Run<'_, B> {
         Ok(store)
     }
 
-    /// Returns the rule that it has checked.
+    /// Commits or defers the transaction, checks the store, and returns the name of the rule that it checked.
     fn commit(
         &self,
         store: &mut B,
@@ -222,7 +223,7 @@ impl<B: Backend> Run<'_, B> {
         self.open("atomic")
     }
 
-    /// Returns the host's part.
+    /// Checks a snapshot of the store, and returns the host's part of it.
     fn snapshot(&self, store: &mut B) -> Result<Vec<u8>, BackendViolation> {
         let state = succeeds("snapshot", store.whole_state())?;
         self.check_leases("snapshot", state.applied, state.snapshot)?;
@@ -350,7 +351,7 @@ fn succeeds<T>(rule: &'static str, result: Result<T, BackendError>) -> Result<T,
     result.map_err(|error| violation(rule, &format!("a call fails: {error}")))
 }
 
-/// Names only the first row that differs.
+/// Compares two lists of rows, and reports only the first row that differs.
 fn same_rows<T: PartialEq + fmt::Debug>(
     rule: &'static str,
     noun: &str,

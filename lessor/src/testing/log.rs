@@ -34,7 +34,7 @@ pub struct LogChecker {
     leaders: BTreeMap<Term, (MemberId, LogIndex)>,
 }
 
-/// What was seen of a member.
+/// What the checker has seen of one member.
 #[derive(Clone, Debug, Default)]
 struct Seen {
     /// The last index delivered to it.
@@ -178,7 +178,7 @@ pub enum LogViolation {
 }
 
 impl LogViolation {
-    /// The rule's name in the guide to embedding, such as `new-term`.
+    /// Returns the rule's name in `docs/reference/contracts.md`, such as `new-term`.
     #[must_use]
     pub fn rule(&self) -> &'static str {
         match self {
@@ -206,7 +206,7 @@ impl LogChecker {
         Self::default()
     }
 
-    /// A member starts, or starts again, with everything up to `applied`.
+    /// Notes that a member starts or restarts, with every entry up to `applied` already applied.
     pub fn start(&mut self, member: MemberId, applied: LogIndex) {
         self.members.insert(member, Seen { applied, ..Seen::default() });
     }
@@ -237,7 +237,7 @@ impl LogChecker {
         self.members.get(&member)?.leads
     }
 
-    /// The last term that a member has led, in any of its lives.
+    /// The last term that a member has led, including before a restart.
     pub(super) fn last_led(&self, member: MemberId) -> Option<Term> {
         self.leaders.iter().rfind(|(_, (leader, _))| *leader == member).map(|(term, _)| *term)
     }
@@ -340,7 +340,7 @@ impl LogChecker {
         if term != entry.term || self.proposed.get(&(term, sequence)) != Some(command) {
             return Err(LogViolation::Foreign { index, term: entry.term });
         }
-        // Those of one term are in the same order as their numbers.
+        // The proposals of one term must be committed in the order of their sequence numbers.
         let before = self.committed.range((term, 0)..=(term, sequence)).next_back();
         let after = self.committed.range((term, sequence + 1)..=(term, u64::MAX)).next();
         let is_in_order = before.is_none_or(|(number, at)| number.1 < sequence && *at < index)

@@ -14,9 +14,9 @@ use crate::{Command, Confirmation, LogIndex, MemberId, Proposal, StateAt, Term};
 /// Runs a random workload on a group's logs, and checks them against the contract of [`Log`]. It injects no faults;
 /// [`group_suite`] does.
 ///
-/// `logs` are the logs of all members, none of which is started; for `pace` use the time that the group needs to commit
-/// an entry. `seed` determines the workload. It takes some 500 times as long as `pace`, and then waits until all
-/// members catch up.
+/// `logs` are the logs of all members, none of which may be started yet. For `pace` use the time that the group needs
+/// to commit an entry. `seed` determines the workload. The workload takes some 500 times as long as `pace`, and then
+/// the suite waits until all members catch up.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -56,21 +56,23 @@ pub trait LogGroup {
     /// The log of one member.
     type Log: Log;
 
-    /// All members. With fewer than three, no other can take over from an isolated leader.
+    /// Returns the IDs of all members. With fewer than three, no other member can take over from an isolated leader.
     fn members(&self) -> Vec<MemberId>;
 
-    /// Opens a member's log on what it has stored. The suite has dropped the previous one without a `close`, as in a crash.
+    /// Opens a member's log from its stored state. The suite has dropped the member's previous log without calling
+    /// `close`, as in a crash.
     ///
     /// # Errors
     ///
-    /// Why it cannot be opened, which fails the suite.
+    /// Why the log cannot be opened, which fails the suite.
     fn open(&mut self, member: MemberId) -> impl Future<Output = Result<Self::Log, LogError>>;
 
-    /// From now on drops all messages from and to this member, or with `None` no message.
+    /// Drops all messages from and to this member from now on. `None` heals the partition.
     fn isolate(&mut self, member: Option<MemberId>);
 }
 
-/// As [`log_suite`], with restarts, partitions and resignations. After each the group must recover within 2,000 times `pace`.
+/// As [`log_suite`], with restarts, partitions and resignations. After each fault the group must recover within 2,000
+/// times `pace`.
 ///
 /// The whole run takes some thousand times `pace`, so pause tokio's clock if the log allows.
 ///
@@ -90,7 +92,7 @@ pub async fn group_suite(
         let (leader, term) = run.settle().await?;
         let others = Vec::from_iter(members.iter().copied().filter(|it| *it != leader));
         let follower = others.get(run.below(others.len())).copied().unwrap_or(leader);
-        // The fault finds proposals in flight.
+        // Leave some proposals in flight when the fault is injected.
         (0..run.below(3)).for_each(|_| run.propose(leader));
         match FAULTS[round % FAULTS.len()] {
             Fault::RestartLeader => run.restart(&mut group, &[leader]).await?,
@@ -132,7 +134,7 @@ const FAULTS: [Fault; 6] = [
     Fault::RestartAll,
 ];
 
-/// Plays the engine of every member.
+/// One run of a suite, which stands in for the engine of every member.
 struct Run<'a, R, L> {
     runtime: &'a R,
     pace: Duration,
@@ -141,11 +143,11 @@ struct Run<'a, R, L> {
     count: u64,
     checker: LogChecker,
     logs: BTreeMap<MemberId, L>,
-    /// What each log was told is durable.
+    /// The index that each log was told is durable.
     stored: BTreeMap<MemberId, LogIndex>,
-    /// What each engine's store holds. As in the driver, it lags behind the entries that the log has delivered.
+    /// The index that each engine's store has applied. As in the driver, it trails the delivered entries.
     deferred: BTreeMap<MemberId, LogIndex>,
-    /// Begins the host's part of each snapshot.
+    /// The prefix of the host's part of each snapshot.
     host_state: Vec<u8>,
     /// The latest ReadIndex request that has succeeded.
     confirmed: Option<Confirmation>,
@@ -294,7 +296,8 @@ impl<'a, R: Runtime, L: Log> Run<'a, R, L> {
         self.log(member).applied(applied);
     }
 
-    /// Checks the events of all logs for `span`. Some stores then take the entries that came before it.
+    /// Checks the events of all logs for `span`. A random subset of the stores then applies the entries that were
+    /// delivered before that span.
     async fn watch(&mut self, span: Duration) -> Result<(), LogViolation> {
         let delivered = self.members().into_iter().map(|it| (it, self.checker.applied(it)));
         let delivered = Vec::from_iter(delivered);
@@ -356,7 +359,7 @@ impl<'a, R: Runtime, L: Log> Run<'a, R, L> {
         Ok(())
     }
 
-    /// It names its index, which shows a snapshot that was labelled with another.
+    /// Returns the host's part of a snapshot. It contains the index, to detect a mislabelled snapshot.
     fn host_state_at(&self, applied: LogIndex) -> Vec<u8> {
         if self.host_state.is_empty() {
             return Vec::new();

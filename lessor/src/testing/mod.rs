@@ -25,8 +25,8 @@ pub use self::log_suite::{LogGroup, group_suite, log_suite};
 #[expect(deprecated, reason = "released names")]
 pub use crate::compat::{LogBreach, LogJudge};
 
-/// A primary lessor whose clock is frozen until the test [advances](Self::advance) it. etcd has `FakeLessor`, which
-/// answers 10 to everything; this one keeps the rules.
+/// A primary lessor whose clock is frozen until the test [advances](Self::advance) it. Unlike etcd's `FakeLessor`,
+/// which returns fixed values, it follows the real lease rules.
 ///
 /// It is a host without a store or a log. Checkpoints are applied immediately, and writes are forgotten. Expired leases
 /// are *not* revoked, because a host's test wants to do that itself: take them by [`expired`](Self::expired) and

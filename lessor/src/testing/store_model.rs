@@ -1,4 +1,4 @@
-//! The workload of the store's suite, and what a store must hold after it.
+//! The workload of the backend suite, and a model of what a store must hold after it.
 
 use std::collections::BTreeMap;
 
@@ -8,23 +8,23 @@ use crate::{
     LogIndex, Snapshot, Transaction, Ttl, Write,
 };
 
-/// The keys of the host's values. Some are prefixes of others, or equal to them in a pattern or in another case.
+/// The keys of the host's values. Some are prefixes of others, or match others as a pattern or when case is ignored.
 pub(super) const KEYS: [&str; 5] = ["k", "k/1", "K", "k%", "l"];
 const LEASES: [i64; 6] = [1, 2, -1, (1 << 53) + 1, i64::MIN, i64::MAX];
-/// Items are bytes: not text, not numbers, and not free of prefixes.
+/// Items that test a store's handling of raw bytes: some are not text, look like numbers, or are prefixes of others.
 const ITEMS: [&[u8]; 9] =
     [b"a", b"A", b"a\0", b"a/b", b"\xff\xfe", b"'%", b"1", b"01", &[b'x'; 400]];
-/// More than a chunk of the engine, and than older versions of SQLite take as parameters.
+/// More items than fit in one chunk of the engine, or in the parameters of a statement in older versions of SQLite.
 const MANY_ITEMS: usize = 1_100;
-/// More than a page of a store that lists its rows in pages.
+/// More leases than fit on one page, for a store that lists its rows in pages.
 const MANY_LEASES: i64 = 1_100;
 
 /// The host commands of a workload.
 #[derive(Clone, Copy)]
 pub(super) enum Commands<'a> {
-    /// Their effect is unknown.
+    /// Example commands, whose effect the model does not know.
     Examples(&'a [HostCommand]),
-    /// Each stores a value under a key.
+    /// Builds commands that each store a value under a key.
     Puts(&'a dyn Fn(&str, &str, Option<LeaseId>) -> HostCommand),
 }
 
@@ -44,7 +44,7 @@ pub(super) struct Model<'a> {
 #[derive(Clone, Default)]
 pub(super) struct Value {
     pub(super) text: Option<String>,
-    /// It ends with these.
+    /// The items whose range delete removes the value.
     items: Vec<Item>,
     pub(super) cause: &'static str,
 }
@@ -64,7 +64,7 @@ impl<'a> Model<'a> {
         }
     }
 
-    /// There are few leases and items, so that a transaction often changes one twice.
+    /// Generates the next transaction. There are few leases and items, so that a transaction often changes one twice.
     pub(super) fn transaction(&mut self) -> Transaction {
         let after = self.applied;
         let mut changes = Vec::new();
@@ -94,7 +94,7 @@ impl<'a> Model<'a> {
         }
     }
 
-    /// Goes back to an earlier state at a later index, as a snapshot from a peer does. `host` is its `host_state`.
+    /// Installs an earlier state at a later index, as a snapshot from a peer does. `host` is that state's `host_state`.
     pub(super) fn install(&mut self, earlier: &Self, host: Vec<u8>) -> Transaction {
         let Snapshot { leases, items } = earlier.lessor.snapshot();
         let leases = leases.into_iter().map(Write::PutLease);
@@ -105,7 +105,7 @@ impl<'a> Model<'a> {
         self.values.clone_from(&earlier.values);
         self.values.values_mut().for_each(|value| value.cause = "a snapshot was installed");
         self.puts.clear();
-        // A recovered cluster counts on from the time in microseconds, so indexes need all their bits.
+        // A recovered cluster restarts its indexes from the time in microseconds, so a store must keep all their bits.
         let after = self.applied;
         self.applied = LogIndex(after.0 + after.0.saturating_mul(255).min(1 << 56));
         Transaction {
@@ -155,7 +155,7 @@ impl<'a> Model<'a> {
         })
     }
 
-    /// Also returns the key and the value, if it is a put.
+    /// Generates a command. For a put, it also returns the key and the value.
     fn command(&mut self) -> (Command, Option<(&'static str, Value)>) {
         let id = LeaseId::new(self.pick(&LEASES)).expect("none is zero");
         let has_commands = !matches!(self.commands, Commands::Examples([]));
@@ -195,7 +195,7 @@ impl<'a> Model<'a> {
         }
     }
 
-    /// Sometimes they are those of a value, as this lease would put it.
+    /// Picks items for a command. Sometimes they are the items that a put under this lease would use.
     fn items(&mut self, id: LeaseId) -> Vec<Item> {
         match (self.below(60), self.commands) {
             (0, _) => (0..MANY_ITEMS).map(|number| format!("many/{number}").into()).collect(),
@@ -204,7 +204,7 @@ impl<'a> Model<'a> {
         }
     }
 
-    /// Of any magnitude, from a millisecond to the maximum.
+    /// Picks a TTL of any magnitude, from a millisecond to the maximum.
     fn ttl(&mut self) -> Ttl {
         let bits = 1 + self.below(44);
         Ttl::from_millis((self.draw() >> (64 - bits)).clamp(1, Ttl::MAX.as_millis()))
