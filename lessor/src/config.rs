@@ -103,10 +103,10 @@ pub struct Config {
     /// A number that is mixed into the IDs that a [`Member`](crate::Member) picks, so that two engines pick different
     /// ones. Equal salts give equal IDs.
     ///
-    /// The IDs of a term count up from a number that follows from the salt and the term. So IDs are not secret: a
-    /// lessee can guess those of others. A store that is restored from an older copy repeats its terms. So a single
-    /// engine needs a new salt for each opening, or it may pick an ID that a lessee still holds. A group with a
-    /// persistent log does not.
+    /// The IDs of a term count up from a base that is derived from the salt and the term. IDs are therefore not secret:
+    /// a lessee can guess those of others. A store that is restored from an older copy repeats its terms, so a
+    /// standalone engine needs a new salt each time it is opened, or it may pick an ID that a lessee still holds. A
+    /// group with a persistent log needs no new salt.
     ///
     /// Default `None`: `lessor::open` generates a random one on each start, a driver uses the salt of its store
     /// (`Stored::id_salt`), and a bare member uses zero.

@@ -1,4 +1,4 @@
-//! Checks at run time those rules of a log that one member can see.
+//! Checks at run time the rules of the log contract that a single member can observe.
 
 use alloc::collections::VecDeque;
 use core::fmt;
@@ -11,12 +11,12 @@ use crate::{Command, Entry, Instant, LogIndex, Member, MemberInput, Proposal, Ro
 
 /// Stands between a log and a [`Member`], and reports the rules that the log breaks.
 ///
-/// A violation is an error only if it is certain and the member would give a wrong answer. Any other is a
-/// [warning](Self::poll_warning).
+/// A violation is an error only if it is certain and would make the member give a wrong response. Any other violation
+/// is a [warning](Self::poll_warning).
 ///
-/// The driver has one. A host with its own event loop calls [`handle_proposal`](Self::handle_proposal) for each
-/// `Output::Propose`, [`check_input`](Self::check_input) before each input, and
-/// [`handle_member`](Self::handle_member) and [`poll_warning`](Self::poll_warning) after it.
+/// The driver has a built-in `LogContract`. A host with its own event loop calls
+/// [`handle_proposal`](Self::handle_proposal) for each `Output::Propose`, [`check_input`](Self::check_input) before
+/// each input, and [`handle_member`](Self::handle_member) and [`poll_warning`](Self::poll_warning) after it.
 ///
 /// ```
 /// use lessor::{Entry, LogContract, LogIndex, MemberInput, Term};
@@ -53,8 +53,8 @@ struct CommittedProposal {
 struct Tenure {
     term: Term,
     barrier: LogIndex,
-    /// A proposal of an earlier term above the barrier. A deposed leader gets those from its successor, so it proves
-    /// nothing until a proposal of this term commits after it.
+    /// A committed proposal of an earlier term that lies above the barrier. A deposed leader gets such entries from its
+    /// successor, so this is a violation only once a proposal of this term commits after it.
     above_barrier: Option<AboveBarrier>,
     /// The sequence number and the fingerprint of each proposal that may still commit.
     in_flight: VecDeque<(u64, u64)>,
@@ -74,7 +74,7 @@ struct Resignation {
     was_requested: bool,
 }
 
-/// A log has broken a rule of its contract. The driver logs it, or ends with it inside `DriverError::Log`.
+/// A log has broken a rule of its contract. The driver logs the violation, or fails with it in `DriverError::Log`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ContractViolation(Violation);
 
@@ -88,7 +88,7 @@ enum Violation {
 }
 
 impl LogContract {
-    /// For a member that starts with everything up to `applied`.
+    /// Creates a checker for a member that has already applied every entry up to `applied`.
     #[must_use]
     pub fn new(applied: LogIndex) -> Self {
         Self {
@@ -114,7 +114,7 @@ impl LogContract {
     ///
     /// # Errors
     ///
-    /// The rule that it breaks. The member must not get it, and must end.
+    /// The rule that the input breaks. The host must not pass the input to the member, and must shut the member down.
     pub fn check_input(&mut self, input: &MemberInput) -> Result<(), ContractViolation> {
         let checked = if let MemberInput::Committed(entries) = input {
             entries.iter().try_for_each(|entry| self.check_entry(entry))
@@ -129,7 +129,7 @@ impl LogContract {
         checked.map_err(ContractViolation)
     }
 
-    /// Takes the first violation since the last call with which the member can go on. The host should log it.
+    /// Takes the first non-fatal violation since the last call. The member can continue, but the host should log it.
     pub fn poll_warning(&mut self) -> Option<ContractViolation> {
         self.warning.take().map(ContractViolation)
     }
@@ -151,8 +151,8 @@ impl LogContract {
         self.resignation.map(|it| it.due)
     }
 
-    /// Whether to ask the log to resign now. A member never returns to a term that it has left, as after a failed
-    /// ReadIndex round, so the group has no primary while the log keeps that term.
+    /// Returns `Some` if the host should ask the log to resign now. A member never returns to a term that it has left,
+    /// for example after a failed ReadIndex round, so the group has no primary while the log stays in that term.
     ///
     /// `Some(Err(_))` means that an earlier request had no effect: report it, and ask again.
     pub fn poll_resign(&mut self, now: Instant) -> Option<Result<(), ContractViolation>> {
@@ -177,8 +177,8 @@ impl LogContract {
         if self.last_committed.is_some_and(|last| last.term == term) {
             return Err(Violation::ResumedTerm { term });
         }
-        // By the log's own account, an earlier process has applied entries of this term. Entries and snapshots that
-        // this process has received prove no such thing, because they may have overtaken the role.
+        // A barrier below `inherited` means that an earlier process has applied entries of this term. Entries and
+        // snapshots that this process has received prove no such thing, because they may arrive before the role.
         if barrier < self.inherited {
             return Err(Violation::Barrier { term, barrier, older: self.inherited });
         }
@@ -207,7 +207,7 @@ impl LogContract {
         let last = self.last_committed.replace(CommittedProposal { index, term, sequence });
         if let Some(last) = last.filter(|last| last.term == term && sequence <= last.sequence) {
             let violation = Violation::Order { index, term, sequence, last: last.sequence };
-            // Only the leader of that term has acted as if the proposal were settled.
+            // The violation is fatal only for the leader of that term, which has treated the proposal as settled.
             if self.tenure.as_ref().is_some_and(|tenure| tenure.term == term) {
                 return Err(violation);
             }
@@ -250,7 +250,7 @@ impl Tenure {
     }
 }
 
-/// All host commands have one fingerprint, because the host's log may change them, for instance to add a timestamp.
+/// Hashes a command. All host commands hash alike, because the host's log may change them, such as to add a timestamp.
 fn fingerprint(command: &Command) -> u64 {
     let mut hasher = SipHasher13::new();
     if !matches!(command, Command::Host(_)) {
@@ -260,7 +260,7 @@ fn fingerprint(command: &Command) -> u64 {
 }
 
 impl ContractViolation {
-    /// The rule's name in the guide to embedding, such as `new-term`.
+    /// Returns the rule's name in `docs/reference/contracts.md`, such as `new-term`.
     #[must_use]
     pub fn rule(&self) -> &'static str {
         match self.0 {
@@ -308,7 +308,7 @@ impl fmt::Display for ContractViolation {
 
 impl core::error::Error for ContractViolation {}
 
-/// A log that fails a ReadIndex round usually reports the new role right afterwards.
+/// How long to wait for a new role before resigning. A log usually reports one right after a failed ReadIndex round.
 const ROLE_TIMEOUT: Duration = Duration::from_secs(1);
-/// It outlasts a transfer of leadership, or an election.
+/// How long to wait before asking to resign again: longer than a leadership transfer or an election.
 const RESIGN_TIMEOUT: Duration = Duration::from_secs(5);

@@ -1,4 +1,4 @@
-//! The only source of real randomness. The simulator never uses it.
+//! Random hash keys and salts from the operating system. The simulator never uses them.
 
 use crate::Config;
 

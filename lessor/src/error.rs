@@ -18,14 +18,14 @@ pub enum Error {
     LeaseExists,
     /// The requested TTL is above [`Ttl::MAX`](crate::Ttl::MAX).
     TtlTooLarge,
-    /// A claimed item is held by another lease. The ID is that of the holder of the first such item, in the order of
-    /// the claim. (etcd has no claim; there it is a transaction of the user.)
+    /// An item to claim is held by another lease. The ID names the holder of the first such item, in the order of the
+    /// claim. (etcd has no claim; its users write a transaction instead.)
     ItemHeld(LeaseId),
-    /// An item to attach or claim has an empty key. A [`Member`](crate::Member) rejects it. A lessor applies it,
-    /// because its log may hold some of earlier versions.
+    /// An item to attach or claim has an empty key. A [`Member`](crate::Member) rejects such a request. A lessor still
+    /// applies such a command, because a log written by an earlier version may contain one.
     ///
-    /// A driver's handle also rejects a request above its size limit with this; see `Handle::check_size`. A remote
-    /// client's does so for any call beyond its limits, its permissions or the quota, and logs which.
+    /// A driver's handle also returns this error for a request above its size limit; see `Handle::check_size`. A remote
+    /// client's handle returns it for any call beyond its limits, its permissions or the quota, and logs the cause.
     EmptyItem,
 }
 
@@ -55,7 +55,7 @@ pub enum SnapshotError {
     TtlOutOfRange(LeaseId),
     /// An item is held by a lease that is missing.
     UnknownHolder(LeaseId),
-    /// An item appears twice. This is its second holder.
+    /// An item appears twice. The ID names its second holder.
     ItemTwice(LeaseId),
 }
 

@@ -1,6 +1,7 @@
 //! Thresholds that a simulation lowers, so that small runs cross them. Not a stable API.
 //!
-//! Every promise must hold for each value of a knob. Without the feature `knobs`, which only simulators enable, each is a constant.
+//! Every guarantee must hold for each value of a knob. Without the feature `knobs`, which only simulators enable, each
+//! knob is a constant.
 
 /// A threshold.
 #[derive(Clone, Copy, Debug)]
@@ -14,7 +15,7 @@ pub struct Knob {
 }
 
 impl Knob {
-    /// Its value on this thread.
+    /// Returns the knob's value on this thread.
     #[inline]
     #[must_use]
     pub fn get(&self) -> usize {
@@ -40,7 +41,7 @@ pub fn set(values: Values) {
     VALUES.set(values);
 }
 
-/// Lowers about a third of the knobs: half of those to their least value, and the others to any order of magnitude.
+/// Lowers about a third of the knobs at random: half of those to their minimum, the others to a random magnitude.
 #[cfg(feature = "knobs")]
 pub fn draw<'a>(
     knobs: impl IntoIterator<Item = &'a Knob>,
@@ -72,15 +73,15 @@ macro_rules! define_knobs {
 }
 
 define_knobs! {
-    /// A lease keeps up to so many items in a slice, and more in a tree.
+    /// The maximum number of items that a lease keeps in a slice. Larger sets use a tree.
     INLINE_ITEMS = 32, least 2;
-    /// Fewer timers use a comparison sort.
+    /// The minimum number of timers for a radix sort. Fewer use a comparison sort.
     RADIX_SORT_TIMERS = 512, least 32;
-    /// Timers whose slots are resolved together.
+    /// The number of timers whose slots are resolved in one batch.
     PREFETCHED_TIMERS = 64, least 1;
     /// The maximum number of calls handled before the member's outputs are drained.
     CALL_BATCH = 256, least 1;
-    /// Yields per batching round, before a commit or proposal that could hold more.
+    /// How often the driver yields per batching round, before a commit or proposal that could hold more changes.
     TURNS_TO_GATHER = 3, least 1;
     /// The maximum number of consecutive batching rounds.
     ROUNDS_TO_GATHER = 10, least 1;
@@ -88,12 +89,12 @@ define_knobs! {
     ENOUGH_CHANGES = 100, least 1;
     /// Unread expired batches per subscriber (etcd: the channel of `ExpiredLeasesC`).
     EXPIRED_BATCHES = 16, least 1;
-    /// What redb may cache of a store. With less, it writes pages before their commit.
+    /// The size of redb's page cache, in bytes. With a smaller cache, redb writes pages before their commit.
     CACHE_BYTES = 1 << 30, least 16 << 10;
     /// Unread events per watch.
     WATCH_CAPACITY = 4_096, least 1;
-    /// Deleter failures in one commit after which its other deletions are deferred.
+    /// The number of range deleter failures in one commit after which its other deletions are deferred.
     MAX_DELETER_FAILURES = 3, least 1;
-    /// Leases per deletion retry. Bounds how long a commit waits behind one.
+    /// The maximum number of leases per deletion retry. It bounds how long a commit waits behind a retry.
     MAX_RETRY_BATCH = 16, least 1;
 }

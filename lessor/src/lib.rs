@@ -44,8 +44,8 @@
 //! - `driver` (feature `tokio`) does the I/O for a member: a `Driver` runs it over a `Runtime`, a `Backend` and a
 //!   `Log`, and a `Handle` sends it requests.
 //! - `concurrency` (feature `tokio`) builds sessions, locks and elections on a `Handle`.
-//! - `backend` (features `tokio` or `redb`) stores leases. `open` (both features) combines all of it in
-//!   one call.
+//! - `backend` (features `tokio` or `redb`) stores leases. `open` (both features) sets up a member, a driver and a
+//!   store in one call.
 //! - [`testing`] has a lessor with a manual clock, and a suite for logs.
 //!
 //! # The contract of the core
@@ -56,17 +56,17 @@
 //! 3. **One drain, one transaction.** Its [`Write`](Effect::Write)s, [`RangeDelete`](Effect::RangeDelete)s and
 //!    [`Host`](Effect::Host) commands are made durable together, in their order, with the applied index if there is a
 //!    log.
-//! 4. **Answer after the commit.** [`Renewed`](Effect::Renewed) and the results of [`apply`](Lessor::apply) are sent
+//! 4. **Respond after the commit.** [`Renewed`](Effect::Renewed) and the results of [`apply`](Lessor::apply) are sent
 //!    only when that transaction is durable. [`try_renew`](Lessor::try_renew) returns most responses without an effect.
 //! 5. **Expired is a request.** For each lease of an [`Expired`](Effect::Expired) batch, apply a [`Command::Revoke`].
 //!    Until then the lease and its items exist, and a lease that is not revoked is emitted again.
 //!    [`Checkpoint`](Effect::Checkpoint) is a request of the same kind.
-//! 6. **Wake it.** Call [`handle_timeout`](Lessor::handle_timeout) when the clock reaches
-//!    [`poll_timeout`](Lessor::poll_timeout). An early call does nothing, a late one is only late.
-//! 7. **Only a primary tells time.** [`promote`](Lessor::promote) one member, once it has applied
-//!    everything decided before. [`demote`](Lessor::demote) it as soon as its leadership is in doubt.
-//! 8. **After a restart** hand the stored state to [`recover`](Lessor::recover), then promote. Every lease then starts
-//!    with its checkpointed remainder, or else its full TTL, because no clock outlives its process.
+//! 6. **Wake the lessor.** Call [`handle_timeout`](Lessor::handle_timeout) when the clock reaches
+//!    [`poll_timeout`](Lessor::poll_timeout). An early call does nothing, and a late call only delays what is due.
+//! 7. **Only the primary tracks expiry.** [`promote`](Lessor::promote) one member, once it has applied every entry of
+//!    earlier terms. [`demote`](Lessor::demote) it as soon as its leadership is in doubt.
+//! 8. **After a restart** pass the stored state to [`recover`](Lessor::recover), then promote. Every lease then starts
+//!    with the time that it had left at its last checkpoint, or else its full TTL, because deadlines are not stored.
 //! 9. **Replicas apply the same commands in the same order.** Renew, promote, demote and time are
 //!    local. Members that have applied the same log have the same [`digest`](Lessor::digest).
 //!
@@ -74,7 +74,7 @@
 //!
 //! # A host in twenty lines
 //!
-//! It keeps its values in memory and has no log, so it applies immediately whatever the core requests.
+//! This host keeps its values in memory and has no log, so it immediately applies whatever the core requests.
 //!
 //! ```
 //! use lessor::{Command, Config, Effect, Instant, Item, LeaseId, Lessor, Ttl};
@@ -121,10 +121,10 @@
 //!
 //! # Features
 //!
-//! None is on by default. The core alone needs `alloc`, a hash table and a hasher.
+//! No feature is enabled by default. The core alone needs `alloc`, a hash table and a hasher.
 //!
 //! - `std`: shared by the features below.
-//! - `serde`: `Serialize` and `Deserialize` for everything that a trace or a wire carries.
+//! - `serde`: `Serialize` and `Deserialize` for every type that appears in a trace or is sent over the network.
 //! - `recording`: a member's inputs and outputs, as bytes; with `tokio`, a flight recorder that writes them to files.
 //! - `redb`: a backend on the embedded store redb.
 //! - `tokio`: the driver, its handle, and the runtime on tokio.

@@ -1,12 +1,12 @@
-//! The limits beyond which a handle or a lock refuses a request. docs/reference/limits.md lists them with those of `Config`.
+//! The size limits of requests, locks and elections. docs/reference/limits.md lists them with the limits in `Config`.
 
 use std::slice;
 
 use crate::{Item, Request};
 
-/// The name of a lock or an election.
+/// The maximum length of the name of a lock or an election.
 pub(crate) const MAX_NAME_BYTES: usize = 1_024;
-/// The value that a candidate proclaims.
+/// The maximum length of the value that a candidate announces.
 pub(crate) const MAX_VALUE_BYTES: usize = 16 << 10;
 
 /// A request exceeds [the limit](crate::driver::Handle::with_max_request_bytes) of its handle.

@@ -24,7 +24,7 @@ pub(crate) fn panic_message(check: impl FnOnce()) -> String {
     }
 }
 
-/// Random cases that are the same in each run, and leave no file behind.
+/// Returns proptest settings that generate the same cases in each run, and write no regression file.
 pub(crate) fn fixed_seed() -> ProptestConfig {
     ProptestConfig {
         failure_persistence: None,
