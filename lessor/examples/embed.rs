@@ -1,7 +1,7 @@
-//! A host of its own for the bare core, on nothing but `std`: values that go with their lease.
+//! A minimal host for the bare core, using only `std`. It stores values, and deletes them when their lease ends.
 //!
-//! It is alone and keeps nothing on a disk, so it applies at once what the core asks for. Run it with
-//! `cargo run --example embed`; it ends after three seconds.
+//! The host has no log and no disk, so it immediately applies whatever the core requests. Run it with
+//! `cargo run --example embed`; it exits after three seconds.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,11 +14,11 @@ struct Host {
 }
 
 impl Host {
-    /// Does what the core says, after each call to it.
+    /// Executes the core's pending effects. Call it after calls to the core.
     fn drain(&mut self, lessor: &mut Lessor, now: Instant) -> Result<(), lessor::Error> {
         while let Some(effect) = lessor.poll_effect() {
             match effect {
-                Effect::Write(_) => {} // what a durable host commits before it answers anybody
+                Effect::Write(_) => {} // a durable host commits this before it responds
                 Effect::RangeDelete(gone) => gone.items.iter().for_each(|item| {
                     println!("{now} {item} is deleted: {:?}", self.values.remove(item));
                 }),

@@ -23,7 +23,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         candidates.spawn(async move { (name, election.campaign(name).await) });
     }
 
-    // As if the first leader had been paused until its lease expired.
+    // Simulate a first leader that was paused until its lease expired.
     leases.revoke(session.lease()).await?;
     while let Some((name, leadership)) = candidates.join_next().await.transpose()? {
         let leadership = leadership?;
@@ -35,7 +35,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     Ok(leases.stop().await?)
 }
 
-/// Knows nothing of leases; it only compares tokens.
+/// A shared resource that knows nothing of leases, and only compares fencing tokens.
 #[derive(Default)]
 struct Resource {
     highest: LogIndex,

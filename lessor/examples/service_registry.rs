@@ -1,25 +1,26 @@
-//! A service registry: a name is there for as long as the process behind it renews its lease. Names and addresses are in
-//! a table of the registry's own, beside the leases, and go with them.
+//! A service registry: a name stays registered for as long as its process renews its lease. Names and addresses are in
+//! the registry's own table, in the same file as the leases, and are deleted when their lease ends.
 //!
-//! Without a command it tells its whole story by itself in about ten seconds, in a folder of its own
-//! or in the one that is named, and fails if the story does not hold:
+//! Without a command, the example runs a demo of about ten seconds, in a temporary directory or in the given one, and
+//! fails if one of its checks does not hold:
 //!
 //! ```sh
 //! cargo run --example service_registry --features recording,tokio,redb [-- FOLDER]
 //! ```
 //!
-//! By hand, in two steps (the store is one process's at a time, as any embedded one):
+//! To try it by hand, run two steps in turn, because only one process at a time can open an embedded store:
 //!
 //! ```sh
 //! service_registry register web 10.0.0.7:8080 --ttl 5   # until killed: kill -9
 //! service_registry watch                                # afterwards
 //! ```
 //!
-//! The name survives the kill, because its lease is durable, and nobody renews it any more. No clock
-//! outlives its process, so whoever opens the store gives every lease its whole ttl once more, and
-//! [`Config::extend`](lessor::Config::extend) (1 s) on top: `watch` shows `web` for six seconds, and
-//! then it is gone. `list` shows what is there and ends. A folder before the command is where the store
-//! is; without one it is in the system's folder for temporary files. Each engine is recorded: look at it with
+//! The name survives the kill because its lease is durable, but no process renews it any more. Deadlines are not
+//! stored, so the next process that opens the store gives the lease its full TTL again, plus
+//! [`Config::extend`](lessor::Config::extend) (1 s): `watch` shows `web` for six seconds, and then it is gone.
+//!
+//! `list` prints the registered services and exits. A directory before the command selects where the store is; the
+//! default is in the system's temporary directory. Each run of the engine is recorded; view the recording with
 //! `cargo sim replay FOLDER/flight --html flight.html`.
 
 use std::collections::BTreeMap;
@@ -104,12 +105,12 @@ impl Registry {
         Ok(services)
     }
 
-    /// Gives the file back, so that it can be opened again.
+    /// Stops the engine and releases the file, so that it can be opened again.
     async fn stop(self) -> Result<()> {
         Ok(self.leases.stop().await?)
     }
 
-    /// Waits until others are registered than these.
+    /// Waits until the registered services differ from `services`, and returns the new ones.
     async fn changed(
         &self,
         services: &BTreeMap<String, String>,
@@ -124,7 +125,7 @@ impl Registry {
     }
 }
 
-/// What the registry keeps beside its leases.
+/// The registry's state machine, which stores the services beside the leases.
 struct Services;
 
 impl HostTables for Services {
@@ -150,7 +151,7 @@ impl HostTables for Services {
     }
 }
 
-/// A lease has ended, and its services go with it.
+/// Deletes the services of a lease that has ended.
 fn remove(write: &WriteTransaction, delete: &RangeDelete) -> Result<(), redb::Error> {
     let mut services = write.open_table(SERVICES)?;
     for name in &delete.items {
@@ -180,7 +181,7 @@ async fn list(folder: &Path) -> Result<()> {
     registry.stop().await
 }
 
-/// Shows the services that are registered, and again whenever that has changed, until there are none.
+/// Shows the registered services, and shows them again after each change, until there are none.
 async fn watch(folder: &Path) -> Result<()> {
     let log = Clock::start();
     let registry = Registry::open(folder).await?;
@@ -198,7 +199,8 @@ async fn story_in_a_new_folder() -> Result<()> {
     story(folder.path()).await
 }
 
-/// Registers in a child, kills it, opens its store, and sees the name stay and go.
+/// Runs the demo: registers a service in a child process, kills the child, and reopens its store. Checks that the name
+/// survives the kill and then expires.
 async fn story(folder: &Path) -> Result<()> {
     let log = Clock::start();
     let ttl = Duration::from_secs(3);
@@ -276,7 +278,7 @@ impl Registered {
 
 impl Drop for Registered {
     fn drop(&mut self) {
-        // It may be dead already.
+        // The child process may have exited already.
         let _ = self.kill();
     }
 }
@@ -292,7 +294,7 @@ impl Clock {
 
     fn say(&self, what: &str) {
         let mut out = std::io::stdout().lock();
-        // Whoever listened may have gone.
+        // The reader of stdout may have closed the pipe.
         let _ = writeln!(out, "{:5.1} s  {what}", self.0.elapsed().as_secs_f32());
         let _ = out.flush();
     }
