@@ -13,7 +13,8 @@ use tokio::time::{sleep, timeout};
 
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
 
-/// `program` takes whether it has the mistake. The report must contain `cause`.
+/// Asserts that the seeds find the mistake, and that the fix passes. `program` is passed whether to make the mistake.
+/// The report must contain `cause`.
 #[track_caller]
 pub(crate) fn assert_found<S: Debug + Send + 'static>(
     cause: &str,
@@ -25,7 +26,7 @@ pub(crate) fn assert_found<S: Debug + Send + 'static>(
     println!("{text}");
     assert!((1..=5).any(|count| text.contains(&format!("faults:   {count}\n"))), "{text}");
     assert!(failure.invariant().is_some() && text.contains(cause), "{text}");
-    // It replays the saved failure first.
+    // This run replays the saved failure first.
     program(false).seeds(0..3).regressions(directory.path()).run();
 }
 
@@ -79,9 +80,9 @@ struct Mirror {
 enum Resume {
     FromNow,
     FromLastRevision,
-    /// As `OrList`, from the header of the last events.
+    /// Like `OrList`, but resumes from the revision in the header of the last events.
     FromHeader,
-    /// As that, but after a compaction it lists all keys again.
+    /// Like `FromLastRevision`, but lists all keys again after a compaction.
     OrList,
 }
 
@@ -164,13 +165,13 @@ fn watch_is_resumed_from_its_header() {
     });
 }
 
-/// The version of the key counts the payments. The state is how many were meant, and how many were made.
+/// The key's version counts the payments. The state holds the number of payments intended and the number made.
 #[test]
 fn timed_out_write_is_repeated() {
     assert_found("put payments", |mistake| {
         simulation(|| (0, 0))
             .client("payer", async move |client| {
-                // The seam, which systems other than Linux need.
+                // Connects through the simulator's own `connect`, which systems other than Linux need.
                 let mut etcd = connect(&client, Some(discovery::options())).await?;
                 loop {
                     let meant = client.state(|(meant, _)| *meant);

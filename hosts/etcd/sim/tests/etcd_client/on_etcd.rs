@@ -1,4 +1,5 @@
-//! Mistakes that `lessor-server` forgives and etcd does not, each beside its fix. The watch's is in `mistakes.rs`.
+//! Mistakes that `lessor-server` forgives and etcd does not, each beside its fix. The one about watches is in
+//! `mistakes.rs`.
 
 use std::collections::BTreeSet;
 use std::error::Error as _;
@@ -66,7 +67,7 @@ fn pings_are_too_frequent() {
     });
 }
 
-/// etcd's TLS port has no such policy.
+/// etcd's TLS port has no ping policy.
 #[test]
 fn ping_policy_can_be_left_out() {
     let directory = tempfile::tempdir().unwrap();
@@ -137,7 +138,7 @@ fn renew_is_retried_only_if_unavailable() {
                 loop {
                     let gives_up = match etcd.lease_keep_alive(lease).await {
                         Err(error @ Error::LeaseKeepAliveError(_)) => return Err(error.into()),
-                        // The errors of the transport have a source.
+                        // Transport errors have a source.
                         Err(Error::GRpcStatus(status)) => {
                             mistake
                                 && status.code() != Code::Unavailable

@@ -1,4 +1,4 @@
-//! What a failure shows of a client's side.
+//! What a failure report shows of the client's side.
 
 use std::sync::Mutex;
 use std::time::Duration;

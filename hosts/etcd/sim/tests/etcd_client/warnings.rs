@@ -94,7 +94,7 @@ fn lost_key() {
         "lost-key",
         "has lost the key service",
     );
-    // A slow recovery, and a lease that the program lets go.
+    // Neither a slow recovery nor a lease that the program lets expire causes a warning.
     assert_quiet(service(OnExpiry::Register(45 * SECOND), u32::MAX), PAUSE);
     assert_quiet(service(OnExpiry::GiveUp, 2), PAUSE);
 }
@@ -157,7 +157,8 @@ fn dead_connection() {
     assert_quiet(watcher(options().with_tcp_keepalive(10 * SECOND)), SILENCE);
 }
 
-/// After its watch breaks, it reads the range again or not. Either way the new watch starts now.
+/// A watcher that reconnects when its watch breaks, and then reads the range if `reads_again`. Either way the new watch
+/// starts at the current revision.
 fn mirror(reads_again: bool) -> Simulation<()> {
     async fn follow(client: &Client<()>, reads_again: bool) -> Result<Infallible, ClientError> {
         let mut etcd = etcd(client).await?;
@@ -189,7 +190,7 @@ fn missed_write() {
     assert_quiet(mirror(false), PAUSE);
 }
 
-/// It watches until the stream breaks, or until it loses interest after `lasts`. Then it drops its connection.
+/// A client that watches until the stream breaks or `lasts` has passed, and then drops its connection.
 fn brief_watcher(lasts: Duration) -> Simulation<()> {
     etcd_simulation(|| ())
         .client("a", async move |client| {

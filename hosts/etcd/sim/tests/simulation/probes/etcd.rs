@@ -11,10 +11,10 @@ use super::{Probe, SECOND, Transcript, replay};
 
 /// The other two members are paused between these seconds.
 const OUTAGE: [u32; 2] = [20, 44];
-/// Longer than any response takes that is due at once.
+/// Longer than any immediate response takes.
 const MOMENT: Duration = Duration::from_millis(700);
 
-/// They run in this order. Revision 1 is the empty store.
+/// The name and the call of each case. The calls run in this order. Revision 1 is the empty store.
 const SEQUENCE: &[(&str, &str)] = &[
     ("LeaseGrant", "LeaseGrant ID:1 TTL:600"),
     ("LeaseGrant of a used ID", "LeaseGrant ID:1 TTL:600"),
@@ -61,7 +61,7 @@ const SEQUENCE: &[(&str, &str)] = &[
     ("Resign again", r#"Resign leader{name:"e" key:"e/1" rev:8 lease:1}"#),
 ];
 
-/// They run at once, each with and without requiring a leader.
+/// These calls run concurrently, each with and without requiring a leader.
 const WITHOUT_LEADER: &[(&str, &str)] = &[
     ("Range", r#"Range key:"z""#),
     ("Range, serializable", r#"Range key:"z" serializable:true"#),
@@ -110,7 +110,7 @@ impl Etcd {
         self.connection.start(call).next(5 * SECOND).await
     }
 
-    /// Returns when the server has had time to take it up.
+    /// Starts a call, and returns once the server has had time to begin handling it.
     async fn start(&self, call: &str) -> Call {
         let call = self.connection.start(call);
         sleep(MOMENT / 2).await;
@@ -135,7 +135,8 @@ impl Etcd {
         }
     }
 
-    /// Lease 1 holds, and others wait. The calls differ in what they write, so only some cases have revisions.
+    /// Lease 1 holds the lock or the leadership, and other leases wait. The calls differ in what they write, so only
+    /// some cases record revisions.
     async fn queue(&self, method: &str, name: &str) {
         let note =
             |case: &str, outcome: String| self.probe.note(&format!("{method}, {case}"), outcome);
@@ -192,7 +193,7 @@ impl Etcd {
         let calls =
             sides.iter().flat_map(|side| WITHOUT_LEADER.iter().map(move |call| (side, call)));
         join_all(calls.map(async |((suffix, connection), (case, call))| {
-            // etcd serves reads in rounds of 7 s, and this one may have missed the first.
+            // etcd serves reads in rounds of 7 s, and this call may have missed the first round.
             let outcome = connection.start(call).next(16 * SECOND).await;
             // The order of a listing differs.
             let outcome = if outcome.contains("leases") { "a list" } else { &outcome };
@@ -218,7 +219,7 @@ fn without_revisions(text: &str) -> String {
     without_fields(text, &["revision", "rev"])
 }
 
-/// That of the header; 0 for an error.
+/// Returns the revision in a response's header, or 0 for an error.
 fn revision(text: &str) -> i64 {
     let digits =
         text.split_once("revision:").map(|(_, rest)| rest.split([',', '}']).next().unwrap());

@@ -1,6 +1,6 @@
 //! Differential tests. Each probe runs unchanged on the real thing and under the simulator, and writes a transcript.
 //!
-//! `transcripts/` has the real ones, and the lines in which the simulator differs, each below its reason.
+//! `transcripts/` has the real transcripts, and the lines in which the simulator differs, each below its reason.
 //! `just consumers probes` runs the probes on etcd and on Linux again.
 #![expect(clippy::disallowed_methods, reason = "a probe is an ordinary program")]
 
@@ -26,7 +26,7 @@ struct Probe {
     transcript: Transcript,
 }
 
-/// By the name of its case.
+/// The outcome of each case, by the case's name.
 #[derive(Clone, Default)]
 struct Transcript(Arc<Mutex<BTreeMap<String, String>>>);
 
@@ -53,7 +53,7 @@ impl Transcript {
         self.0.lock().unwrap().iter().map(|(case, outcome)| format!("{case}: {outcome}")).collect()
     }
 
-    /// For a real run.
+    /// Asserts that the transcript of a real run equals the recorded one.
     #[track_caller]
     fn assert_is_recorded(&self, name: &str) {
         let fresh = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
@@ -61,7 +61,7 @@ impl Transcript {
         assert!(self.lines() == read(name), "transcripts/{name} differs from {}", fresh.display());
     }
 
-    /// For a simulated run.
+    /// Asserts that the transcript of a simulated run differs from the real one in exactly the listed lines.
     #[track_caller]
     fn assert_differs_as_listed(&self, real: &str, differences: &str) {
         let real = read(real);
@@ -83,7 +83,7 @@ impl Transcript {
     }
 }
 
-/// Without comments and empty lines.
+/// Returns the lines of a transcript file, without comments and empty lines.
 fn read(name: &str) -> Vec<String> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("tests/simulation/probes/transcripts")

@@ -29,7 +29,7 @@ pub(super) struct Connection {
     requires_leader: bool,
 }
 
-/// Dropping it cancels the call.
+/// An RPC in flight. Dropping it cancels the RPC.
 pub(super) struct Call {
     method: MethodDescriptor,
     requests: Option<mpsc::UnboundedSender<Bytes>>,
@@ -37,7 +37,7 @@ pub(super) struct Call {
     task: JoinHandle<()>,
 }
 
-/// Call it before a simulation, whose first run would otherwise differ from the second.
+/// Decodes the schema. Call this before a simulation, whose first run would otherwise differ from the second.
 pub(super) fn preload() {
     LazyLock::force(&SCHEMA);
 }
@@ -91,7 +91,7 @@ impl Call {
         let _ = self.requests.as_ref().unwrap().send([&[0], &length[..], &message].concat().into());
     }
 
-    /// The next message or error, or "waits".
+    /// Returns the next message or error, or "waits" after the timeout.
     pub(super) async fn next(&mut self, timeout: Duration) -> String {
         let next = tokio::time::timeout(timeout, self.outcomes.recv()).await;
         next.map_or("waits".to_owned(), |outcome| outcome.unwrap_or("has ended".to_owned()))
@@ -132,7 +132,7 @@ async fn receive(
     }
 }
 
-/// Removes the numeric fields whose names end in one of these.
+/// Removes the numeric fields whose names end in one of `names`.
 pub(super) fn without_fields(text: &str, names: &[&str]) -> String {
     let is_kept = |part: &&str| {
         !names.iter().any(|name| part.split_once(':').is_some_and(|(own, _)| own.ends_with(name)))

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::{Probe, SECOND, Transcript, replay};
 
 const SERVED: u16 = 24_790;
-/// The server listens on it only at 127.0.0.1.
+/// The server listens on this port only at 127.0.0.1.
 const PRIVATE: u16 = 24_791;
 const CLOSED: u16 = 24_792;
 /// At this second the open connections go silent.
@@ -23,7 +23,7 @@ const MOMENT: Duration = Duration::from_millis(300);
 const CLOSE: u8 = 0;
 const ECHO: u8 = 1;
 
-/// `silence` is called on each connection that is open at that second.
+/// Runs the server. `silence` is called on each connection that is open at the second `SILENCE`.
 async fn serve(probe: &Probe, host: &str, silence: fn(&TcpStream)) -> io::Result<()> {
     let listener = TcpListener::bind((host, SERVED)).await?;
     let _private = TcpListener::bind(("127.0.0.1", PRIVATE)).await?;

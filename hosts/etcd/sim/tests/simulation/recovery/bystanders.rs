@@ -1,4 +1,4 @@
-//! Processes that are no part of the cluster but meet it: another cluster, drills, disk copies and an operator's slips.
+//! Outside processes that contact the cluster: another cluster, recovery drills, disk copies and operator mistakes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use super::disasters::id_of;
 use super::machine::Machine;
 use super::run::{Rule, lock};
 
-/// It outlasts an election, and the time for which a member yields.
+/// Outlasts an election, and the time for which a member yields to a related cluster before it stops.
 const ENCOUNTER: Duration = Duration::from_secs(6);
 
 impl Cluster {
@@ -39,7 +39,7 @@ impl Cluster {
                 survivor.process().kill();
                 self.spawn(&survivor, Start::Usual);
             }
-            // Members that start must not take the namesake for their successor.
+            // Restarted members must not mistake the namesake for their successor.
             self.must_keep_serving(&self.others(machine), cause).await;
         }
         let moved = self.relocate(&machine.name, format!("moved-{}", machine.address));
@@ -60,7 +60,7 @@ impl Cluster {
         sleep(Duration::from_secs(2)).await;
         self.crash(machine).await;
         if self.run.one_in(2) {
-            // An outage must not make production take the drill for its successor.
+            // An outage must not make production mistake the drill for its successor.
             self.run.note("the other members lose their quorum for a while");
             self.others(machine).iter().skip(1).for_each(|it| it.host.isolate(3 * ENCOUNTER));
             sleep(3 * ENCOUNTER).await;
@@ -116,7 +116,8 @@ impl Cluster {
             .await;
     }
 
-    /// A member is forced while the others are only stopped. They refuse to serve, until the operator takes that back.
+    /// One member forces a new cluster while the others are merely stopped. The others refuse to serve until the
+    /// operator undoes the recovery with `lessor-raft resume`.
     pub(crate) async fn undo_recovery(&self, machine: &Arc<Machine>) {
         let id = id_of(&self.roster().await, machine);
         self.members.iter().for_each(|member| member.process().kill());
@@ -183,7 +184,7 @@ impl Cluster {
     }
 }
 
-/// A machine with a snapshot of this one's volume.
+/// Returns a new machine with a snapshot of `machine`'s volume.
 fn copy_of(machine: &Machine, prefix: &str) -> Arc<Machine> {
     let copy = Machine::new(&machine.run, &machine.name, format!("{prefix}-{}", machine.address));
     *lock(&copy.disk) = lock(&machine.disk).snapshot(machine.run.random());

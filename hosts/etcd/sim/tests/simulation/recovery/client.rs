@@ -30,12 +30,12 @@ pub(crate) struct History {
     token: u64,
 }
 
-/// The client of one process, for as long as that runs.
+/// Spawns a client that runs as long as the machine's current process.
 pub(crate) fn spawn(machine: &Arc<Machine>) {
     let process = machine.process();
     let machine = machine.clone();
     tokio::spawn(async move {
-        // Clients draw from their process, so that their timing leaves the operator's choices alone.
+        // Clients use their process's random numbers, so that their timing does not affect the operator's choices.
         let pause = || sleep(Duration::from_millis(process.platform.random() % 1_500));
         while process.run(pause()).await.is_some() {
             if !lock(&machine.run.history).is_paused {
@@ -45,7 +45,7 @@ pub(crate) fn spawn(machine: &Arc<Machine>) {
     });
 }
 
-/// `None` if the member does not serve.
+/// Writes a key and reads all keys. Returns `None` if the member does not serve.
 pub(crate) async fn write_and_read(machine: &Arc<Machine>) -> Option<()> {
     let process = machine.process();
     let server = process.server()?;
@@ -104,7 +104,7 @@ async fn put(machine: &Machine, server: &Started) -> Option<()> {
         history.written += 1;
         (history.written, history.revision)
     };
-    // Twice, so that `keys_in` finds it even if the end of a sector splits one.
+    // The key is also the value, so that `keys_in` finds it even if a sector boundary splits one copy.
     let key = format!("{MARKER}{number:05}");
     let put = PutRequest { key: key.clone().into(), value: key.into(), ..PutRequest::default() };
     let revision = server.node.put(put).await.ok()?.header?.revision;

@@ -24,7 +24,7 @@ pub(crate) struct Cluster {
     pub(crate) backups: Vec<Backup>,
     pub(crate) requires_all_founders: bool,
     token: &'static str,
-    /// A bystander has no clients, because they all check one history.
+    /// A bystander cluster has no clients, because all clients check the same history.
     pub(crate) is_bystander: bool,
     /// Where the operator's commands run.
     pub(crate) console: Arc<Machine>,
@@ -36,7 +36,7 @@ pub(crate) struct Backup {
     pub(crate) name: String,
     pub(crate) store: Option<Vec<u8>>,
     pub(crate) journal: Option<Vec<u8>>,
-    /// What it must have.
+    /// The keys that the backup must contain.
     pub(crate) keys: Keys,
 }
 
@@ -101,13 +101,14 @@ impl Cluster {
         }
     }
 
-    /// Returns when the server has opened its store, or with its refusal.
+    /// Starts a server. Returns when it has opened its store, or with its error if it refuses to start.
     pub(crate) async fn start(
         &self,
         machine: &Arc<Machine>,
         mut start: Start,
     ) -> Result<(), String> {
-        // If so, the refusal of a repeated --force-new-cluster does not mean that this one has worked.
+        // If the marker already exists, a refusal of a repeated `--force-new-cluster` does not mean that this start has
+        // forced the cluster.
         let was_forced = lock(&machine.disk).get(FORCED).is_some();
         loop {
             self.spawn(machine, start);
@@ -221,7 +222,7 @@ impl Cluster {
         saved
             .map_err(|error| error.to_string())
             .inspect_err(|error| machine.note(format_args!("refuses a backup: {error}")))?;
-        // It makes a replay compare the stored bytes too.
+        // Logging the CRC makes a replay compare the stored bytes too.
         let mut crc = flate2::Crc::new();
         crc.update(store.as_deref().unwrap_or_default());
         machine.note(format_args!(
@@ -305,7 +306,7 @@ impl Cluster {
     async fn verify(&self, backup: &Backup) -> Keys {
         let spare = Machine::new(&self.run, "spare", "spare:2380".into());
         self.must_restore(backup, &spare).await;
-        // The other machines wait for this.
+        // The other machines wait for the spare, so it has a short heartbeat interval.
         let process =
             spare.start_server(self.flags(&spare, Start::Alone) + " --heartbeat-interval 10");
         let read = async || client::read(&spare, &backup.keys).await;

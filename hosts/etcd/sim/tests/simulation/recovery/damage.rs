@@ -1,4 +1,4 @@
-//! Files of a stopped member that rot, are cut, grow or vanish.
+//! Damages the files of a stopped member: they are corrupted, truncated, extended or deleted.
 
 use super::client::{Keys, keys_in};
 use super::machine::Machine;
@@ -15,9 +15,9 @@ pub(crate) const FORCED: &str = "/data/forced";
 
 #[derive(Default)]
 pub(crate) struct Damage {
-    /// The files whose damage may justify a refusal, as they were.
+    /// The original contents of the files whose damage may justify a refusal.
     pub(crate) originals: Vec<(&'static str, Vec<u8>)>,
-    /// What a salvage may lose.
+    /// The keys that a salvage may lose.
     pub(crate) keys_at_risk: Keys,
 }
 
@@ -53,7 +53,7 @@ impl Damage {
     }
 }
 
-/// Returns the offset of the first byte that differs.
+/// Damages a file, and returns the offset of the first byte that differs.
 fn change(machine: &Machine, path: &str, mut bytes: Vec<u8>) -> usize {
     let run = &machine.run;
     let len = bytes.len();
@@ -79,8 +79,8 @@ fn change(machine: &Machine, path: &str, mut bytes: Vec<u8>) -> usize {
     offset
 }
 
-/// Where the damaged record of a journal starts. `None` if the damage is behind the file, or if an unused block lies
-/// between it and the records.
+/// Returns the offset of the journal's damaged record. Returns `None` if the damage is past the end of the file, or if
+/// an unused block lies between the damage and the records.
 fn first_record_at_risk(journal: &[u8], offset: usize) -> Option<usize> {
     let sectors = journal.as_chunks::<SECTOR>().0;
     let end = end_of_records(journal);

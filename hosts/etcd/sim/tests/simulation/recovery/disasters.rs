@@ -15,7 +15,7 @@ use super::machine::Machine;
 use super::run::{Rule, lock};
 
 impl Cluster {
-    /// Crashes all members, after a rest or after other faults. Returns when no machine is cut off any longer.
+    /// Crashes all members, after an idle period or after other faults. Returns when no machine is isolated any longer.
     pub(crate) async fn crash_all(&mut self) {
         let is_idle = self.run.one_in(6);
         let reconnected = if is_idle {
@@ -87,7 +87,7 @@ impl Cluster {
         self.must_start(machine, Start::Usual).await;
     }
 
-    /// An fsync fails at several steps of a defragmentation in turn, and then the power.
+    /// Fails an fsync at several steps of a defragmentation in turn, and cuts the power after each.
     pub(crate) async fn fail_defragmentations(&self, machine: &Arc<Machine>) {
         for step in (self.run.below(5)..35).step_by(5) {
             self.must_serve(machine).await;
@@ -105,14 +105,14 @@ impl Cluster {
         for machine in &self.members {
             self.must_serve(machine).await;
         }
-        // A health check follows within this time.
+        // The next health probe runs within this time.
         sleep(Duration::from_secs(1)).await;
         self.run
             .note(format_args!("all members serve {} keys", lock(&self.run.history).keys.len()));
         self.roster().await
     }
 
-    /// After a rest, any member alone must give a backup with everything.
+    /// After an idle period, any member alone must give a backup with every key.
     async fn idle(&mut self) {
         self.run.note("the clients rest");
         lock(&self.run.history).is_paused = true;
@@ -131,7 +131,7 @@ impl Cluster {
         }
     }
 
-    /// Returns the time at which the last machine that it has cut off is back.
+    /// Injects random faults. Returns the time at which the last isolated machine is reconnected.
     async fn disturb(&mut self) -> Duration {
         const OUTAGE: Duration = Duration::from_secs(30);
         let mut reconnected = Duration::ZERO;
@@ -142,7 +142,7 @@ impl Cluster {
                 6 => {
                     machine.note("is defragmented, which a fault may interrupt");
                     machine.arm(40);
-                    // It may fail or hang, but must lose nothing.
+                    // The defragmentation may fail or hang, but must lose nothing.
                     let call = machine.call::<()>("Maintenance/Defragment", &());
                     let _ = tokio::time::timeout(Duration::from_secs(5), call).await;
                     machine.process().disarm();
@@ -167,7 +167,8 @@ impl Cluster {
         reconnected
     }
 
-    /// The next write must notice it. Without one, the journal is missing after a crash, which [`Damage`] covers.
+    /// Deletes or overwrites the journal of a running member. The next write must notice the loss. Without a write, the
+    /// journal is missing after a crash, which [`Damage`] covers.
     async fn lose_open_journal(&self, machine: &Arc<Machine>) {
         let copy = lock(&machine.disk).get(JOURNAL);
         if client::write_and_read(machine).await.is_some() {
@@ -183,7 +184,7 @@ impl Cluster {
         }
     }
 
-    /// First without a leader, and then from the moment that it meets one.
+    /// Backs up a restarting member, first without a leader, and then as soon as it knows one.
     pub(crate) async fn back_up_during_restart(&mut self, machine: &Arc<Machine>) {
         self.must_start(machine, Start::Usual).await;
         let mut refusal = self.back_up(machine).await.err();
@@ -300,7 +301,7 @@ impl Cluster {
         }
     }
 
-    /// No cluster may form that lacks a key of either.
+    /// Restores two different backups. No cluster may form that lacks a key of either backup.
     async fn restore_different_backups(&self) {
         let first = &self.backups[0];
         let last = &self.backups[self.backups.len() - 1];
@@ -316,7 +317,8 @@ impl Cluster {
         self.restore_everywhere(last).await;
     }
 
-    /// The others must go on, and that member must not.
+    /// The operator restores one member of a healthy cluster. The others must keep serving, and that member must not
+    /// serve.
     pub(crate) async fn restore_at_one_by_mistake(&self) {
         let machine = self.run.pick(&self.members);
         let id = id_of(&self.roster().await, &machine);
@@ -341,11 +343,12 @@ impl Cluster {
         self.replace(&machine, id).await;
     }
 
-    /// Adds members to a recovered one. The old ones may return before that, or after new machines have taken their names.
+    /// Adds members to a recovered founder. The old members may return before that, or after new machines have taken
+    /// their names.
     async fn regrow(&mut self, founder: &Arc<Machine>, old_roster: &Roster) {
         let old = self.others(founder);
         let has_new_machines = self.run.one_in(3);
-        // Under another ID it refuses their handshakes, so they do not reach it.
+        // A founder with a new ID refuses the old members' handshakes, so they do not reach it.
         let is_reached = self.roster().await.member == id_of(old_roster, founder);
         if has_new_machines {
             for machine in self.members.iter_mut().filter(|it| it.name != founder.name) {
@@ -369,7 +372,8 @@ impl Cluster {
         }
     }
 
-    /// With a founder's flags it learns from the cluster that it must join, and must still know once it has a store.
+    /// A member with a founder's flags learns from the cluster that it must join. It must remember that across crashes,
+    /// once it has a store.
     async fn join_through_crashes(&self, machine: &Arc<Machine>) {
         machine.wipe();
         while lock(&machine.disk).get(STORE).is_none() {

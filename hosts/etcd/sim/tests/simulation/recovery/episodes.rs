@@ -8,7 +8,7 @@ use super::disasters::id_of;
 use super::remote::RemoteClient;
 use super::run::Run;
 
-/// These configure the whole run. Each comes with its chance in percent.
+/// The episodes that configure the whole run, each with its chance in percent.
 const SETTINGS: [(&str, u32); 5] = [
     ("three-members", 60),
     ("five-members", 17),

@@ -42,7 +42,8 @@ pub(crate) async fn save_snapshot(machine: &Machine) -> Result<Vec<u8>, Status> 
 }
 
 impl Cluster {
-    /// The member may be running, and may lead. It is added before or after its start.
+    /// Replaces a member, which may be running and may be the leader. The replacement is added before or after its
+    /// start.
     pub(crate) async fn replace_by_rpcs(&self, machine: &Arc<Machine>, id: MemberId) {
         let add = MemberAddRequest {
             peer_ur_ls: vec![format!("http://{}", machine.address)],
@@ -96,7 +97,8 @@ impl Cluster {
         self.require(is_refused, format!("a mistaken change at {machine} gets {result:?}")).await;
     }
 
-    /// In a healthy cluster, requests wait for it, and streams and the native port outlast it.
+    /// Defragments a member of a healthy cluster. Requests must wait for the defragmentation, and streams and the
+    /// native port must survive it.
     pub(crate) async fn defragment(&self, machine: &Arc<Machine>) {
         machine.note("is defragmented");
         let outcome = timeout(Duration::from_secs(30), self.defragment_in_use(machine)).await;
@@ -146,7 +148,8 @@ impl Cluster {
                 match machine.call::<LeaseKeepAliveResponse>("Lease/LeaseKeepAlive", &renew).await {
                     Ok(renewed) if renewed.ttl > 0 => {}
                     Ok(_) => return Err(Status::data_loss("the lease has ended")),
-                    // The others go on expiring leases, so a new stream is sent to them.
+                    // The other members keep expiring leases, so this member refuses a new stream to send the client to
+                    // them.
                     Err(status) if self.members.len() > 2 => tolerate(status, Error::Stopped)?,
                     Err(status) => return Err(status),
                 }
@@ -181,8 +184,8 @@ impl Cluster {
         Ok(handle)
     }
 
-    /// Repeats a change at the members other than `machine`. Returns `None` if it gets `repeated` after an attempt whose
-    /// outcome is unknown.
+    /// Retries a membership change at the members other than `machine`. Returns `None` if it gets the code `repeated`
+    /// after an attempt whose outcome is unknown.
     async fn change<R: prost::Message + Default>(
         &self,
         machine: &Machine,

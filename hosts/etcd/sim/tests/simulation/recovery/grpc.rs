@@ -30,7 +30,7 @@ impl Machine {
         self.open(method, request).await?.next().await?.ok_or_else(|| broken("no response"))
     }
 
-    /// On a connection of its own.
+    /// Starts a call on a new connection.
     pub(crate) async fn open(
         &self,
         method: &str,

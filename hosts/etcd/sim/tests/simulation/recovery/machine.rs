@@ -17,7 +17,7 @@ pub(crate) struct Machine {
     pub(crate) address: String,
     pub(crate) host: Host,
     pub(crate) disk: Mutex<Volume>,
-    /// The keys that its member has served, and which its files must therefore hold.
+    /// The keys that this machine's member has served, and which its files must therefore hold.
     pub(crate) served: Mutex<Keys>,
     process: Mutex<Arc<Process>>,
 }
@@ -26,7 +26,7 @@ pub(crate) struct Process {
     pub(crate) platform: machine::Process,
     server: Mutex<Option<Started>>,
     terminated: Notify,
-    /// Its last message, if it has failed by itself.
+    /// The error message with which the process has exited, unless it was killed.
     error: OnceLock<String>,
 }
 
@@ -91,11 +91,11 @@ impl Machine {
         self.process().run(std::future::pending::<()>()).await;
     }
 
-    /// Draws a fault for one of the next steps of its process on the disk.
+    /// Arms a random fault for one of the process's next `steps` disk steps.
     pub(crate) fn arm(&self, steps: usize) {
         use Interruption::{FailedFsync, Kill, PowerCut};
         if self.run.one_in(3) {
-            // Most operations are reads and writes, which are no steps.
+            // The range is wider because most I/O operations are reads and writes, which do not count as steps.
             return self.process().platform.arm_io_error(self.run.below(steps * 25));
         }
         let fault = self.run.pick(&[Kill, PowerCut, FailedFsync]);
@@ -132,7 +132,7 @@ impl Process {
         self.error.get().cloned()
     }
 
-    /// Returns `None` if the process ends first.
+    /// Runs `work` in the process. Returns `None` if the process ends first.
     pub(crate) async fn run<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         self.platform.run(Box::pin(work)).await
     }

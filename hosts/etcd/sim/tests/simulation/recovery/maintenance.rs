@@ -1,4 +1,4 @@
-//! What a member meets in a cluster that stays healthy: I/O errors, and the tools for its stopped store.
+//! Incidents at one member of a cluster that stays healthy: I/O errors, and offline tools on its stopped store.
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
 //! The procedures of docs/operate/recovery.md, on the simulator's machines.
 //!
-//! Members run the program's own start from its flags, and the tools their own code. A seed draws [`episodes`], the
-//! [`operator`] follows the guide and the error messages, and a [`client`] at each member checks the [`Rule`]s.
+//! Members and tools run their real code, and members start from flags. A seed draws [`episodes`], the [`operator`]
+//! follows the guide and the error messages, and a [`client`] at each member checks the [`Rule`]s.
 #![cfg(tokio_unstable)]
 
 use lessor_server::knobs::{LISTED_LEASES, SNAPSHOT_CHUNK_BYTES};

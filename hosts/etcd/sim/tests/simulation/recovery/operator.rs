@@ -1,4 +1,4 @@
-//! The procedures of the guide. After a refusal the operator does only what its message names.
+//! The procedures of the recovery guide. After a refusal the operator does only what the error message advises.
 
 use std::sync::Arc;
 
@@ -21,12 +21,13 @@ impl Cluster {
         for _ in 0..8 {
             let files = || [STORE, JOURNAL, FORCED].map(|path| lock(&machine.disk).get(path));
             let [store, journal, forced] = files();
-            // No program can tell this from a new machine.
+            // No program can tell a machine without these files from a new one.
             if store.is_none() && journal.is_none() {
                 return false;
             }
             let Err(error) = self.start(machine, start).await else { return true };
-            // redb rewrites a store's header at each open. `undo` shows that its content has stayed.
+            // redb rewrites a store's header at each open, so the store's bytes are not compared. `undo` shows that its
+            // content is intact.
             let [store_after, journal_after, forced_after] = files();
             if (store_after.is_some(), journal_after) != (store.is_some(), journal)
                 || forced.is_none() && forced_after.is_some()
@@ -145,7 +146,7 @@ impl Cluster {
     }
 }
 
-/// Returns whether the message is about that file.
+/// Follows the error's advice about the member ID file. Returns whether the error is about that file.
 fn fix_member_id(machine: &Machine, error: &str, damage: &Damage) -> bool {
     let line = error.split_once("write the line `").and_then(|(_, rest)| rest.split_once('`'));
     let applies = damage.touches(MEMBER_ID)

@@ -37,7 +37,7 @@ impl RemoteClient {
         Self { process, handle, watch }
     }
 
-    /// Its calls work again, and its watch shows their effect.
+    /// Asserts that the client's calls work again, and that its watch shows their effect.
     pub(crate) async fn must_resume(mut self, run: &Run) {
         let attach = async || {
             let lease = self.handle.grant(None, Ttl::from_secs(60)).await.ok()?.id;
@@ -59,7 +59,7 @@ impl RemoteClient {
         self.process.end();
     }
 
-    /// The recovery has leaked no place of a watch, and freed none too many.
+    /// Asserts that the recovery has neither leaked a watch slot nor freed too many.
     async fn must_keep_its_limit(&self, run: &Run) {
         let limit = CLIENT_WATCHES.get();
         let mut others = Vec::new();

@@ -89,7 +89,7 @@ impl Run {
         usize::try_from(self.random() % bound as u64).unwrap()
     }
 
-    /// Below a power of two that is drawn first, so that small numbers are as common as large ones.
+    /// Returns a number below a random power of two, so that small numbers are as common as large ones.
     pub(crate) fn any_scale(&self, bits: usize) -> usize {
         self.below(2 << self.below(bits))
     }
@@ -116,7 +116,7 @@ impl Run {
         self.host("console").note(&line.to_string());
     }
 
-    /// Ends the run, so it never returns.
+    /// Records a violation, which ends the run. Never returns.
     pub(crate) async fn fail<T>(&self, rule: Rule, what: impl Display) -> T {
         self.operator.state(|verdict| {
             if !matches!(verdict, Verdict::Violated(..)) {
@@ -126,7 +126,7 @@ impl Run {
         std::future::pending().await
     }
 
-    /// Repeats an attempt until it succeeds. Everything that must happen has this one bound.
+    /// Retries an attempt until it succeeds. Every liveness check shares this one timeout.
     pub(crate) async fn eventually<T>(
         &self,
         rule: Rule,

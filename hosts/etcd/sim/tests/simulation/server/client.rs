@@ -24,7 +24,7 @@ impl Client {
         Self { model: process.state(|state| state.model.clone()), process }
     }
 
-    /// Returns `None` unless it has reached this process of its member.
+    /// Connects to a port of a member. Returns `None` unless the connection reaches the given process.
     pub(crate) async fn connect(
         &self,
         process: usize,
@@ -48,7 +48,7 @@ impl Client {
         FAULTY.saturating_sub(self.process.elapsed())
     }
 
-    /// Any member, even one that has yet to join or was removed.
+    /// Picks any member, even one that has yet to join or was removed.
     pub(crate) fn member(&self) -> MemberId {
         self.pick(&self.process.members())
     }
@@ -73,7 +73,7 @@ impl Client {
         self.model(|model| model.profile(&|| self.executor().random()))
     }
 
-    /// Records what must happen before the run ends, or with `None` that it has.
+    /// Records what must happen before the run ends. `None` records that it has happened.
     pub(crate) fn set_pending(&self, who: &str, what: Option<&str>) {
         self.process.state(|state| match what {
             Some(what) => state.pending.insert(who.to_owned(), what.to_owned()),
@@ -109,7 +109,7 @@ impl Client {
         Duration::from_millis(self.below(bound).unsigned_abs())
     }
 
-    /// Sleeps for less than so many milliseconds.
+    /// Sleeps for a random time below `bound` milliseconds.
     pub(crate) async fn pause(&self, bound: i64) {
         self.process.sleep(self.millis(bound)).await;
     }

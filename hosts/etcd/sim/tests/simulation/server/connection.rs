@@ -13,19 +13,19 @@ use crate::server::client::Client;
 use crate::server::front::Front;
 use crate::server::model::Permit;
 
-/// HTTP/2's default for a stream.
+/// HTTP/2's default flow-control window for a stream.
 const WINDOW: u32 = 65_535;
 
 pub(crate) struct Connection<'a> {
     pub(crate) client: &'a Client,
     pub(crate) api: Front,
-    /// Its index in the model.
+    /// The index of the server's process in the model.
     pub(crate) process: usize,
     is_disturbed: bool,
 }
 
 impl<'a> Connection<'a> {
-    /// To any member, even one that is cut off, and with any headers.
+    /// Connects to any member, even one that is isolated. The connection's calls use random headers.
     pub(crate) async fn any(client: &'a Client) -> Self {
         loop {
             client.pause(100).await;
@@ -109,7 +109,7 @@ impl<'a> Connection<'a> {
         (!checkers::is_unavailable(error)).then_some((call, result))
     }
 
-    /// Each time that the future is woken, it may have to wait, or be dropped.
+    /// Runs a future, and at random delays or drops it each time that it is woken. Returns `None` if it was dropped.
     pub(crate) async fn disturb<T>(&self, future: impl Future<Output = T>) -> Option<T> {
         if !self.is_disturbed {
             return Some(future.await);

@@ -1,4 +1,4 @@
-//! Stands between a server and its engine, so that each handler meets each error of the engine, and each delay.
+//! A proxy between a server and its engine that injects errors and delays, so that each handler meets each of them.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -64,7 +64,7 @@ pub(crate) fn inject(
 fn draw(random: &dyn Fn() -> u64) -> Fault {
     use Fault::{DelaysRequest, DelaysResponse, Fails, Lags, LosesResponse};
     use RequestError::{NotPrimary, Stopped, Unknown};
-    // It excuses every later `server stopped` of the process.
+    // `Stopped` is rare because it excuses every later `server stopped` error of the process.
     let rare = pick(random, &[Fails(Stopped), Fails(Unknown), Fails(Unknown), Fails(Unknown)]);
     let no_leader = Fails(NotPrimary { leader: None });
     pick(random, &[rare, no_leader, LosesResponse, DelaysRequest, DelaysResponse, Lags])

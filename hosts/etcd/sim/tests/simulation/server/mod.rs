@@ -47,7 +47,7 @@ fn server_properties() {
         [lessor_etcd::knobs::ALL, lessor_etcd::knobs::refusing::ALL, lessor_server::knobs::ALL];
     let mut simulation = Simulation::new(State::new)
         .servers_with_state(with_tables, program::open)
-        // Twice, so that a seed lowers over half of them. Many matter only together.
+        // The knobs are listed twice, so that a seed lowers over half of them. Many matter only in combination.
         .knobs(&[knobs, knobs].concat().concat());
     for (name, activity) in Activity::CLIENTS {
         simulation = simulation.client(name, async move |it| {
@@ -75,7 +75,7 @@ fn server_properties() {
 
 struct State {
     model: Arc<Mutex<Model>>,
-    /// What must still happen before the run ends, by who waits for it.
+    /// What must still happen before the run ends, by the name of the task that waits for it.
     pending: BTreeMap<String, String>,
 }
 

@@ -20,7 +20,7 @@ use crate::server::property::{Violation, violated};
 use crate::server::spec::{KeySpace, RESERVED_LEASE};
 
 pub(crate) struct Model {
-    /// By position. It has every change that any member has begun to commit.
+    /// The state at each position. It includes every change that any member has begun to commit.
     pub(crate) states: Vec<KeySpace>,
     log: Vec<Change>,
     /// The position at the end of each member's commits.
@@ -34,9 +34,9 @@ pub(crate) struct Model {
     withdrawn: BTreeSet<(Vec<u8>, i64)>,
     /// When each revision after the first was reached.
     reached: Vec<Instant>,
-    /// By term, as members have reported them.
+    /// The leader of each term, as members have reported it.
     pub(crate) leaders: BTreeMap<u64, u64>,
-    /// By the compaction and the revision, as members have reported them.
+    /// The hash for each compaction revision and revision, as members have reported it.
     pub(crate) hashes: BTreeMap<(i64, i64), u32>,
     /// Drawn by the first process that needs it.
     profile: Option<Profile>,
@@ -45,17 +45,17 @@ pub(crate) struct Model {
     pub(crate) broken: Option<Violation>,
 }
 
-/// One life of a member.
+/// One process of a member, from its start to its exit.
 pub(crate) struct Process {
     pub(crate) member: MemberId,
     pub(crate) replica: Replica,
-    /// The position at which it started, or last installed a snapshot.
+    /// The position at which the process started, or last installed a snapshot.
     pub(crate) loaded: Option<usize>,
     pub(crate) has_stopped: bool,
-    /// Reads during its commits.
+    /// The node that reads during the process's commits.
     pub(crate) probe: Weak<Node>,
     pub(crate) server: Option<Server>,
-    /// The highest revision of its KV responses, and the highest term of any.
+    /// The highest revision in the process's KV responses, and the highest term in any of its responses.
     pub(crate) revealed: i64,
     pub(crate) term: u64,
     pub(crate) traffic: Traffic,
@@ -66,11 +66,11 @@ pub(crate) struct Process {
 pub(crate) struct Traffic {
     pub(crate) requests: usize,
     pub(crate) response_bytes: usize,
-    /// By the path of the method, and the gRPC code.
+    /// The number of calls for each method path and gRPC code.
     pub(crate) outcomes: BTreeMap<(String, i32), usize>,
 }
 
-/// What the headers of a process can no longer go back behind.
+/// The cluster ID and the term that a process already knew. Its later headers must not report older ones.
 #[derive(Clone, Copy)]
 pub(crate) struct Known {
     pub(crate) cluster_id: u64,
@@ -209,7 +209,7 @@ impl Model {
         Agreement.require(replica.revision() == state.revision(), || {
             format!("expected revision {}, got {replica:?}", state.revision())
         })?;
-        // The member list of the RPC takes the roles from Raft instead.
+        // This checks the stored member list. The server's RPC takes the roles from Raft instead.
         let Some(node) = self.processes[process].probe.upgrade() else { return Ok(()) };
         let list =
             node.member_list(MemberListRequest::default()).now_or_never().and_then(Result::ok);
@@ -223,8 +223,8 @@ impl Model {
         *self.permits.entry(permit.clone()).or_default() += 1;
     }
 
-    /// A write has entered the log, or was refused. Each request does only one of these, once. Writes that nodes make
-    /// on their own have no permit.
+    /// Consumes a permit when a write enters the log or is refused. Each request does only one of these, once. Writes
+    /// that nodes make on their own have no permit.
     pub(crate) fn use_up(&mut self, permit: &Permit) -> Result<(), Violation> {
         let Some(count) = self.permits.get_mut(permit) else { return Ok(()) };
         Refusal.require(*count > 0, || {
@@ -238,7 +238,7 @@ impl Model {
         Ok(())
     }
 
-    /// A lock or campaign has returned this key.
+    /// Records that a lock or campaign has returned this key.
     pub(crate) fn note_held(&mut self, key: &[u8], created: i64) -> Result<(), Violation> {
         self.held.insert((key.to_vec(), created));
         self.check_tenure()
@@ -328,8 +328,8 @@ impl Model {
     }
 }
 
-/// For the canaries. Revision 2 puts `a` and `b`, 3 puts `a` under lease 7, 4 revokes it, and 5 puts `c`. Each has the
-/// position before its number.
+/// For the canaries. Revision 2 puts `a` and `b`, 3 puts `a` under lease 7, 4 revokes it, and 5 puts `c`. Revision N is
+/// at position N - 1.
 pub(crate) fn sample() -> Model {
     let mut model = Model::default();
     let mut state = KeySpace::default();

@@ -4,19 +4,20 @@ use std::time::Duration;
 
 #[derive(Clone, Copy)]
 pub(crate) struct Profile {
-    /// A small one refuses writes, and compacts at almost every write.
+    /// The storage quota in bytes. A small quota causes refused writes, and a compaction at almost every write.
     pub(crate) quota: u64,
-    /// Of the occasions to compact. Some runs need a long history.
+    /// Clients compact at one in this many opportunities. Some runs need a long history.
     pub(crate) compacts_one_in: i64,
     pub(crate) retention: Option<Retention>,
     pub(crate) has_metrics: bool,
     /// Whether requests to the engine meet [faults](crate::server::engine_faults) of their own.
     pub(crate) has_engine_faults: bool,
-    /// A bit for each of [`Activity::CLIENTS`]. A few at a time keep a seed cheap, and let each have its way.
+    /// A bit for each of [`Activity::CLIENTS`]. Running a few at a time keeps a seed cheap, and limits their
+    /// interference.
     active: u64,
 }
 
-/// Of the servers' compactor.
+/// How much history the servers' compactor keeps.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Retention {
     Time(Duration),
@@ -63,7 +64,7 @@ impl Profile {
             retention: pick(random, &[Some(time), Some(revisions), None, None, None]),
             has_metrics: pick(random, &[true, false, false]),
             has_engine_faults: pick(random, &[true, false]),
-            // Each has three chances in eight, and the first writer always runs.
+            // Each client runs with a probability of 3/8, and the first writer always runs.
             active: random() & (random() | random()) | 1,
         }
     }

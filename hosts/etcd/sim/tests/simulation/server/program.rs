@@ -86,7 +86,7 @@ async fn run(model: Arc<Mutex<Model>>, process: usize, seat: ServerSeat, machine
     let _ = embedded::run(server, no_connections(), on_start, terminated).await;
 }
 
-/// Gives the store a node with which to read during its commits. After a sync it needs no leader for that.
+/// Gives the store a node with which to read during its commits. After a sync the node can read without a leader.
 async fn lend(node: Arc<Node>, model: Arc<Mutex<Model>>, process: usize) {
     while node.sync().await.is_err() {
         tokio::time::sleep(Duration::from_secs(1)).await;
@@ -107,7 +107,7 @@ async fn write_stale_members(node: Arc<Node>, handle: Handle, model: Arc<Mutex<M
             ..Default::default()
         };
         let ids = [3, 1, 2].into_iter().filter(|_| !random().is_multiple_of(4));
-        // Either may fail like any write.
+        // Either write may fail, like any other.
         let _ = node.set_membership(ids.map(member).collect()).await;
         let _ = node.publish(member(1 + random() % 3)).await;
     }
@@ -158,7 +158,7 @@ fn draw_flags(
     (flags, text)
 }
 
-/// What no flag can set so low.
+/// Draws the settings that no flag can set this low.
 fn draw_settings(settings: &mut Settings, profile: Profile, random: &dyn Fn() -> u64) {
     // Members with different quotas must still agree.
     settings.quota = profile.quota * pick(random, &[1, 1, 1, 1, 1, 1, 1, 2]);

@@ -13,12 +13,12 @@ use crate::server::spec::RESERVED_LEASE;
 /// The names of locks sort before these, so only a range from `\0` covers their keys.
 const KEYS: [&str; 6] = ["a", "b", "b\0", "c", "cc", "e"];
 
-/// Few IDs, so that they are granted again.
+/// Picks a lease ID. There are few, so that they are reused.
 pub(crate) fn lease(client: &Client) -> i64 {
     if client.one_in(15) { client.pick(&[0, RESERVED_LEASE]) } else { client.pick(&[1, 2, -3]) }
 }
 
-/// Near the current revision or the compaction, on either side.
+/// Picks a revision just before or after the current revision or the compaction revision.
 pub(crate) fn revision(client: &Client) -> i64 {
     let (revision, compacted) = client.model(|it| (it.latest().revision(), it.latest().compacted));
     let near = [revision, revision + 1, revision - client.below(9), revision - client.below(4)];
@@ -117,7 +117,7 @@ fn level(client: &Client, only_reads: bool, depth: u8) -> TxnRequest {
     }
 }
 
-/// Its operand is near what the key has now, so that each result is likely.
+/// Draws a comparison whose operand is near the key's current state, so that each result is likely.
 fn compare(client: &Client) -> Compare {
     let key = key(client);
     let target = client.pick(&[0, 1, 2, 3, 4]);
@@ -139,7 +139,7 @@ fn key(client: &Client) -> Vec<u8> {
     if client.one_in(150) { Vec::new() } else { client.pick(&KEYS).into() }
 }
 
-/// It may lie before the key. A long one takes a request towards the limits on its size.
+/// Draws a range end, which may sort before the key. A long one brings a request near the size limits.
 fn range_end(client: &Client) -> Vec<u8> {
     if client.one_in(7) {
         return vec![b'd'; 130];

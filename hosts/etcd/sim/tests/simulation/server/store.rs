@@ -102,7 +102,8 @@ impl Drop for ObservedStore {
     }
 }
 
-/// A simulated commit is one step, which no task can interrupt. This stands for the readers on a server's other threads.
+/// Reads in the middle of a commit, as the readers on a server's other threads do. A simulated commit is one step,
+/// which no task can interrupt.
 struct ProbedStore {
     inner: Box<dyn Backend>,
     model: Arc<Mutex<Model>>,
@@ -120,7 +121,7 @@ impl Backend for ProbedStore {
             let key = vec![0];
             let range_end = vec![0];
             let request = RangeRequest { key, range_end, serializable: true, ..Default::default() };
-            // It may also wait for the commit.
+            // The read may also wait for the commit, and is then not checked.
             if let Some(Ok(response)) = node.range(request).now_or_never() {
                 lock(&self.model).check(|model| {
                     // Deferred commits are visible before they are stored.

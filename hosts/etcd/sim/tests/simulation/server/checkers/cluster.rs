@@ -1,4 +1,4 @@
-//! Headers, the member list, and who leads.
+//! Checks response headers, the member list, and the leader of each term.
 
 use lessor_etcd::Error;
 use lessor_etcd::proto::etcdserverpb::{Member, MemberListResponse, ResponseHeader};
@@ -9,7 +9,7 @@ use crate::server::property::Property::Membership;
 use crate::server::property::{Violation, violated};
 use crate::server::spec::KeySpace;
 
-/// It names its member and its cluster, and a term that never falls.
+/// A response header names its member and its cluster, and a term that never falls.
 pub(crate) fn header(
     model: &mut Model,
     process: usize,

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use crate::server::profile::Retention;
 use crate::server::property::{Property, Violation, violated};
 
-/// It keeps the history that its flags ask for. `reached` has the time of each revision from 2 on.
+/// Automatic compaction keeps the history that the flags ask for. `reached` has the time of each revision from 2 on.
 pub(crate) fn retention(
     retention: Option<Retention>,
     reached: &[Instant],

@@ -10,7 +10,7 @@ use crate::server::property::Property::{Exclusion, Leader};
 use crate::server::property::{Violation, violated};
 use crate::server::spec::{self, KeySpace, LEASE_BYTES, VERSION_BYTES};
 
-/// The key of etcd's Go client.
+/// Returns the queue key that etcd's Go client uses for this name and lease.
 pub(crate) fn key(name: &[u8], lease: i64) -> Vec<u8> {
     let sign = if lease < 0 { "-" } else { "" };
     [name, format!("/{sign}{:x}", lease.unsigned_abs()).as_bytes()].concat()
@@ -21,11 +21,11 @@ pub(crate) fn key(name: &[u8], lease: i64) -> Vec<u8> {
 pub(crate) struct Acquired {
     pub(crate) revision: i64,
     pub(crate) key: Vec<u8>,
-    /// Only of a campaign.
+    /// Set only for a campaign.
     pub(crate) leader: Option<LeaderKey>,
 }
 
-/// At a revision during the call, the caller's key was the oldest. A lock is a campaign without a value.
+/// At some revision during the call, the caller's key was the oldest. A lock is a campaign without a value.
 pub(crate) fn acquire(
     model: &mut Model,
     call: &Call,
@@ -85,7 +85,7 @@ fn may_fail(model: &Model, call: &Call, request: &CampaignRequest, error: Error)
     }
 }
 
-/// It says that there is no leader only if there was none at some moment of the call.
+/// The `Leader` RPC reports no leader only if there was none at some moment of the call.
 pub(crate) fn leader(
     model: &Model,
     call: &Call,
@@ -119,13 +119,13 @@ impl ObserverChecker {
         Self { name: name.to_vec(), next: model.latest().revision(), last: None }
     }
 
-    /// Whether it has been told of the present leader, if there is one.
+    /// Whether the observer has received the current leader, if there is one.
     pub(crate) fn is_current(&self, model: &Model) -> bool {
         let state = model.latest();
         !self.is_news(state.leader_at(state.revision(), &self.name))
     }
 
-    /// It gets each new leader or value once and in order, except those that were compacted.
+    /// The observer receives each new leader or value once and in order, except those that were compacted.
     pub(crate) fn check(
         &mut self,
         model: &Model,
@@ -139,7 +139,7 @@ impl ObserverChecker {
         Leader.require(is_right, || {
             format!("an observer at {} gets {response:?}, but the leader is {leader:?}", self.next)
         })?;
-        // One that has fallen behind a compaction skips to the present.
+        // An observer that has fallen behind a compaction skips to the current revision.
         let skipped = if self.last.is_some() && self.next >= state.compacted {
             self.next..revision
         } else {

@@ -17,7 +17,7 @@ use crate::server::spec::{self, KeySpace};
 /// The header of a response has only its revision.
 pub(crate) type Outcome = Result<TxnResponse, Error>;
 
-/// A transaction that has only ranges, and so need not enter the log.
+/// Returns the transaction if it has only ranges, and so need not enter the log.
 pub(crate) fn as_read(command: &Kind) -> Option<&TxnRequest> {
     let Kind::Txn(txn) = command else { return None };
     let mut operations = txn.success.iter().chain(&txn.failure);
@@ -36,8 +36,8 @@ pub(crate) fn response(
     }
 }
 
-/// A write took effect between its start and its response. `project` gives what its RPC returns of a transaction's
-/// response.
+/// A write took effect between its start and its response. `project` converts a transaction's response to the result of
+/// the write's RPC.
 pub(crate) fn write<T: PartialEq + std::fmt::Debug>(
     model: &Model,
     call: &Call,
@@ -95,7 +95,7 @@ fn read(model: &Model, call: &Call, txn: &TxnRequest, outcome: &Outcome) -> Resu
     let states = if is_local { call.local_states(model) } else { call.states(model) };
     let mut expected = Vec::new();
     for state in states {
-        // A member that lags has the leader read, which has the limit of a write.
+        // A lagging member forwards the read to the leader, where the byte limit of a write applies.
         let by_leader = || state.read(txn, WRITE_BYTES.get());
         let result = state.read(txn, READ_BYTES.get());
         if result == *outcome || !is_local && outcome.is_ok() && by_leader() == *outcome {

@@ -28,7 +28,7 @@ pub(crate) fn grant(
     if request.id == RESERVED_LEASE {
         return Leases.require(*result == Err(Error::LeaseExists), describe);
     }
-    // The member decides on the quota alone.
+    // The member checks the quota against its local state.
     let quota = call.settings.quota;
     let is_refused = *result == Err(Error::NoSpace);
     let mut local = call.local_states(model).iter();
@@ -49,8 +49,8 @@ pub(crate) fn grant(
     Leases.require(is_right, describe)
 }
 
-/// The header has the revision of the revoke. A member that cannot apply it in time, or no longer remembers it, gives the
-/// latest revision that it knows.
+/// The header has the revision of the revoke. A member that cannot apply the revoke in time, or no longer remembers it,
+/// reports the latest revision that it knows.
 pub(crate) fn revoke(
     model: &Model,
     call: &Call,

@@ -1,4 +1,4 @@
-//! What a member reports of itself: its status, its alarm, its hash and its health.
+//! Checks what a member reports about itself: its status, its alarm, its hash and its health.
 
 use lessor_etcd::Error;
 use lessor_etcd::proto::etcdserverpb::{
@@ -77,7 +77,8 @@ pub(crate) fn alarms(
     Quota.require(is_right, || format!("the alarms are {result:?}"))
 }
 
-/// Under one compaction, all members have the same hash for a revision, and another for any other.
+/// At the same compaction revision, all members have the same hash for a revision, and different revisions have
+/// different hashes.
 pub(crate) fn hash(
     model: &mut Model,
     states: std::ops::RangeInclusive<usize>,

@@ -7,11 +7,11 @@ use crate::server::property::Property::Monitoring;
 use crate::server::property::{Violation, violated};
 use crate::server::spec::{KeySpace, RESERVED_LEASE};
 
-/// As Go spells them.
+/// The gRPC status codes, as Go spells them.
 const CODES: &str = "OK Canceled Unknown InvalidArgument DeadlineExceeded NotFound AlreadyExists PermissionDenied \
     ResourceExhausted FailedPrecondition Aborted OutOfRange Unimplemented Internal Unavailable";
 
-/// The samples with whole values, each with its name and labels.
+/// The samples with integer values, each with its name and labels.
 pub(crate) struct Samples<'a>(Vec<(&'a str, &'a str, u64)>);
 
 impl<'a> Samples<'a> {
@@ -35,7 +35,7 @@ impl<'a> Samples<'a> {
     }
 }
 
-/// The gauges describe one state of the member. One that has stopped keeps their last values.
+/// The gauges describe one state of the member. A member that has stopped keeps their last values.
 pub(crate) fn gauges(model: &Model, call: &Call, samples: &Samples<'_>) -> Result<(), Violation> {
     let process = model.process(call.process);
     let quota = call.settings.quota;
@@ -88,7 +88,7 @@ pub(crate) fn counters(
                 format!("{name} {labels:?} is {found:?}, expected {least} to {most}")
             })
     };
-    // The server has no such methods to count.
+    // Code 12 is `Unimplemented`. The server does not count methods that it lacks.
     for ((path, code), count) in traffic.outcomes.iter().filter(|((_, code), _)| *code != 12) {
         let (service, method) = path.split_once('/').unwrap();
         let code = CODES.split(' ').nth(usize::try_from(*code).unwrap()).unwrap();

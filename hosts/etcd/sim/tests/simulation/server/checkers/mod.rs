@@ -21,17 +21,17 @@ pub(crate) mod watch;
 
 /// What was known when a call began, and how long it took.
 pub(crate) struct Call {
-    /// The position of the log.
+    /// The position of the log at the start of the call.
     pub(crate) start: usize,
     pub(crate) process: usize,
-    /// The position of that process.
+    /// The position that the process had applied.
     pub(crate) applied: usize,
     /// The highest revision that the node had returned.
     pub(crate) revealed: i64,
     pub(crate) settings: Settings,
-    /// Whether it asked to fail at once without a leader.
+    /// Whether the call asked to fail immediately if there is no leader.
     pub(crate) requires_leader: bool,
-    /// Zero unless `Connection::call` has made it.
+    /// The call's duration. It is zero unless `Connection::call` made the call.
     pub(crate) took: Duration,
 }
 
@@ -46,7 +46,7 @@ impl Call {
         &model.states[self.applied..=model.applied(self.process)]
     }
 
-    /// For the canaries.
+    /// Returns a call that began at position `start`, for the canaries.
     fn at(start: usize) -> Self {
         Self {
             start,

@@ -21,12 +21,12 @@ pub(crate) struct StreamChecker {
     sent: VecDeque<Sent>,
     progress_requests: u32,
     watches: BTreeMap<i64, WatchChecker>,
-    /// The fragments so far, joined.
+    /// The fragments received so far, joined into one response.
     partial: Option<WatchResponse>,
 }
 
 pub(crate) enum Sent {
-    /// With the highest revision that the node had returned.
+    /// A create request, with the highest revision that the node had returned.
     Create(WatchChecker, i64),
     Cancel(i64),
     Progress,
@@ -89,7 +89,8 @@ impl StreamChecker {
         if response.compact_revision != 0 {
             return self.watches.remove(&id).unwrap().check(model, &response);
         }
-        // A compaction at revision 0 cancels a watch from a negative one, which looks like the response to a request.
+        // A compaction at revision 0 cancels a watch with a negative start revision, which looks like the response to a
+        // cancel request.
         if request.start_revision >= 0 {
             Stream.require(
                 matches!(self.answered(), Some(Sent::Cancel(it)) if it == id),
@@ -162,7 +163,7 @@ impl StreamChecker {
         }
     }
 
-    /// The request that the next response is for.
+    /// Removes and returns the request that the next response is for.
     fn answered(&mut self) -> Option<Sent> {
         while self.sent.front().is_some_and(|sent| self.is_ignored(sent)) {
             self.sent.pop_front();

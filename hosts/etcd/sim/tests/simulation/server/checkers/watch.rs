@@ -15,11 +15,11 @@ use crate::server::property::{Violation, violated};
 use crate::server::spec::{contains, kv};
 
 pub(crate) struct WatchChecker {
-    /// Its start revision is where a client resumes: after the last event or progress notification.
+    /// The request's start revision is where a client resumes: after the last event or progress notification.
     request: WatchCreateRequest,
     delivered: BTreeSet<(i64, Vec<u8>)>,
     bookmark: i64,
-    /// Whether no event has come on this stream.
+    /// Whether no event has arrived on this stream yet.
     is_new: bool,
 }
 
@@ -28,7 +28,7 @@ impl WatchChecker {
         Self { request, delivered: BTreeSet::new(), bookmark: 0, is_new: true }
     }
 
-    /// The request that creates or resumes it.
+    /// The request that creates or resumes the watch.
     pub(crate) fn request(&self) -> &WatchCreateRequest {
         &self.request
     }
@@ -60,7 +60,7 @@ impl WatchChecker {
             if !response.events.is_empty() {
                 self.check_events(model, &response.events)?;
             }
-            // The header of events is a progress notification too.
+            // The header of a response with events is a progress notification too.
             let next = self.request.start_revision;
             Ordered.require(revision + 1 >= next, || {
                 format!("a watch at {next} gets progress {revision}")
@@ -77,8 +77,9 @@ impl WatchChecker {
         Ok(())
     }
 
-    /// Whether a change before a compaction concerns it, as far as the notes on erased keys can tell. Those have only
-    /// the beginning of a long key, and beyond their number any change may have been merged into its range.
+    /// Whether a change before a compaction concerns this watch, as far as the server's record of erased keys can tell.
+    /// That record keeps only a prefix of a long key. Beyond `ERASED_SPANS` keys, any change may have been merged into
+    /// the watch's range.
     fn may_have_missed(&self, model: &Model, compacted: i64) -> bool {
         let WatchCreateRequest { key, range_end, start_revision, .. } = &self.request;
         let cut = |key: &[u8]| key[..key.len().min(ERASED_KEY_BYTES.get())].to_vec();
@@ -106,7 +107,7 @@ impl WatchChecker {
             Bookmarkable.require(revision > self.bookmark, describe)?;
             Resumable.require(revision >= next, describe)?;
         }
-        // Afterwards, because a transaction can change a key twice.
+        // The events are recorded only after the loop, because a transaction can change a key twice.
         self.delivered.extend(events.iter().map(|it| (kv(it).mod_revision, kv(it).key.clone())));
         let expected = Vec::from_iter(self.expected(model, last));
         let place = |event: &Event| (kv(event).mod_revision, kv(event).key.clone(), event.r#type);
@@ -144,7 +145,7 @@ impl WatchChecker {
         Ok(())
     }
 
-    /// The events that it has yet to get, up to a revision.
+    /// The events that the watch has yet to receive, up to a revision.
     fn expected<'a>(&self, model: &'a Model, until: i64) -> impl Iterator<Item = &'a Event> {
         let events = model.latest().events(self.request.start_revision);
         events

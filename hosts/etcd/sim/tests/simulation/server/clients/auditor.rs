@@ -73,7 +73,8 @@ fn busy(client: &Client, members: &[MemberId]) -> Option<String> {
     })
 }
 
-/// The history from before the audit outlives its retention during the audit.
+/// Describes the automatic compaction that is still due, if any. The history from before the audit exceeds its
+/// retention during the audit.
 fn uncompacted(client: &Client, revision: i64) -> Option<String> {
     let due = match client.profile().retention? {
         Retention::Time(_) => revision,
@@ -89,7 +90,7 @@ fn is_cramped(client: &Client) -> bool {
     client.profile().quota < 30_000
 }
 
-/// The `chosen` member also gets the steps that would take too long at each.
+/// Audits one member. The chosen member also gets the steps that would take too long at every member.
 async fn audit(client: &Client, member: MemberId, is_chosen: bool) {
     let who = format!("the audit of member {member}");
     let failed = format!("its last round at {member}");
@@ -119,7 +120,7 @@ async fn round(
     number: u8,
     step: &impl Fn(&'static str),
 ) -> Option<()> {
-    // What an earlier round has left must not block this one.
+    // A random name keeps the leftovers of an earlier round from blocking this one.
     let name = format!("a-{:x}", connection.client.below(1 << 20)).into_bytes();
     match number {
         0 => {
@@ -161,7 +162,7 @@ async fn make_room(connection: &Connection<'_>) -> Option<()> {
         let mut leases = connection.client.model(|model| model.latest().leases.clone());
         leases.remove(&RESERVED_LEASE);
         for id in leases.into_keys() {
-            // It may have expired.
+            // The lease may have expired.
             connection.revoke(id).await;
         }
         connection.alarms().await?;
@@ -210,7 +211,8 @@ async fn keys(connection: &Connection<'_>, key: &[u8], step: &impl Fn(&'static s
     until(&mut stream, |it| it.watch_id != ALL).await
 }
 
-/// A write that was delayed can still compact the history, and so cancel the watch.
+/// Reads until the wanted response. Returns `None` if the watch is cancelled, which a delayed write can still cause by
+/// compacting the history.
 async fn until(stream: &mut WatchStream<'_>, is_wanted: fn(&WatchResponse) -> bool) -> Option<()> {
     while !is_wanted(&stream.next().await.filter(|it| !it.canceled)?) {}
     Some(())
@@ -241,7 +243,7 @@ async fn election(
     step("the successor of a leader that resigns");
     let mut successor = pin!(connection.campaign(name, second));
     poll_until(client, successor.as_mut(), is_queued).await?;
-    // Long enough, usually, for it to begin its wait.
+    // This is usually long enough for the successor to start waiting.
     let waited = client.executor().timeout(client.millis(400), successor.as_mut()).await;
     waited.is_none().then_some(())?;
     connection.resign(held.leader).await?;

@@ -1,4 +1,4 @@
-//! Each unary RPC with its check. They return `None` unless they succeed.
+//! Each unary RPC with its check. Each method returns `None` unless its RPC succeeds.
 
 use lessor_etcd::Error;
 use lessor_etcd::proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
@@ -179,7 +179,7 @@ impl Connection<'_> {
         result.ok()
     }
 
-    /// A call that must act like a transaction, and whose result follows from whether that succeeded. There is none
+    /// Checks a call that must act like `txn`, and whose result follows from whether `txn` succeeded. `txn` is `None`
     /// for a request without a leader key.
     async fn recipe(
         &self,

@@ -1,5 +1,5 @@
-//! Fills each limit of an idle server that the seed has made small. It must admit exactly so much, which also shows
-//! that the run has leaked none of it. Each probe returns `None` if its connection fails.
+//! Fills each limit of an idle server that the seed has made small. The server must admit exactly up to the limit,
+//! which also shows that the run has leaked no capacity. Each probe returns `None` if its connection fails.
 
 use std::time::Duration;
 
@@ -59,7 +59,7 @@ pub(super) async fn probe(client: &Client, member: MemberId) -> Option<()> {
     }
 }
 
-/// A full class refuses its own calls, and no others.
+/// A class of calls at its limit refuses further calls of that class, and no others.
 async fn calls(connection: &Connection<'_>) -> Option<()> {
     let streams = connection.api.server.flags.max_streams;
     let classes = [
@@ -81,7 +81,7 @@ async fn calls(connection: &Connection<'_>) -> Option<()> {
     Some(())
 }
 
-/// A connection gets half of the bytes of a class.
+/// One connection may use half of a class's budget of received bytes.
 async fn received_bytes(client: &Client, member: MemberId) -> Option<()> {
     let half = MAX_RECEIVED_BYTES.get() / 2;
     let mut held = Vec::<Held>::new();
@@ -104,7 +104,7 @@ async fn received_bytes(client: &Client, member: MemberId) -> Option<()> {
     expect(&connection, RANGE, frame(&[]), Some(Code::ResourceExhausted)).await
 }
 
-/// A connection that does not read gets no more keys and no more events, and is closed in the end.
+/// A connection that does not read its responses gets no more keys or events, and is eventually closed.
 async fn unsent_bytes(client: &Client, member: MemberId) -> Option<()> {
     let limit = MAX_UNSENT_BYTES.get().min(MAX_TOTAL_UNSENT_BYTES.get());
     if limit > 1_024 {
@@ -112,7 +112,7 @@ async fn unsent_bytes(client: &Client, member: MemberId) -> Option<()> {
     }
     let connection = Connection::try_open(client, member, 1).await?;
     let mut unread = Vec::new();
-    // Their keys are empty, so they change nothing, and their errors take no room.
+    // These requests have empty keys, so they change nothing, and their errors do not count as unsent bytes.
     let put = |prev_kv| PutRequest { prev_kv, ..PutRequest::default() };
     let delete = |prev_kv| DeleteRangeRequest { prev_kv, ..DeleteRangeRequest::default() };
     let txn = |operations: Vec<Operation>| {

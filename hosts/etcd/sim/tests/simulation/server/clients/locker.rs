@@ -13,7 +13,7 @@ pub(super) async fn run(client: &Client) {
     join(contender(), contender()).await;
 }
 
-/// One name is contended. It is a prefix of the others, whose queues are often empty.
+/// Picks a lock name. One name is contended. It is a prefix of the others, whose queues are often empty.
 pub(super) fn name(client: &Client) -> &'static [u8] {
     if client.one_in(3) { client.pick(&[b"L0", b"L1", b"L-"]) } else { b"L" }
 }
@@ -41,7 +41,7 @@ async fn contend(client: &Client) -> Option<()> {
             None => acquire(&connection, name, lease).await?,
         }
     };
-    // A member that lags must not deny it.
+    // Not even a lagging member may deny that there is a leader now.
     let ask = async |member| {
         Connection::open(client, member).await.leader(name).await;
     };

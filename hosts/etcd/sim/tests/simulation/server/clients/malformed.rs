@@ -35,7 +35,7 @@ pub(super) async fn run(client: &Client) {
 async fn grpc(connection: &Connection<'_>) -> Option<()> {
     use Code::{InvalidArgument, ResourceExhausted, Unimplemented};
     let limit = connection.api.server.settings.limits.request_bytes + MESSAGE_OVERHEAD_BYTES.get();
-    // The length is judged before the message arrives.
+    // The server checks the announced length before the message arrives.
     let announce = |len: usize| [&[0][..], &u32::try_from(len).unwrap().to_be_bytes()].concat();
     let (path, bytes, code, text) = connection.client.pick(&[
         (RANGE, Vec::new(), InvalidArgument, "no message"),

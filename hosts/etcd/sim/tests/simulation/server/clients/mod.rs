@@ -1,4 +1,4 @@
-//! The workloads. Each makes its calls through the checked ones of [`calls`] and [`monitoring`].
+//! The workloads. Each makes its calls through the checked wrappers in [`calls`] and [`monitoring`].
 
 use crate::server::client::Client;
 use crate::server::profile::Activity;
@@ -19,7 +19,7 @@ mod writer;
 
 /// Returns at once unless the seed has drawn this client.
 pub(crate) async fn run(client: &Client, activity: Activity) {
-    // One that starts during the audit has nothing to catch up with, and would disturb it.
+    // A client that starts during the audit has nothing to catch up with, and would disturb the audit.
     if !client.profile().is_active(client.name()) || client.until_audit().is_zero() {
         return client.set_pending(client.name(), None);
     }

@@ -1,4 +1,4 @@
-//! Each call that reports on a member, with its check. They return `None` unless they get a response.
+//! Each call that reports on a member, with its check. Each method returns `None` unless it gets a response.
 
 use http::StatusCode;
 use lessor_etcd::proto::etcdserverpb::{
@@ -41,7 +41,7 @@ impl Connection<'_> {
         Some(())
     }
 
-    /// Whether the member can serve linearizable reads, by any of the ways to ask.
+    /// Whether the member can serve linearizable reads, according to a randomly chosen readiness endpoint.
     pub(super) async fn is_ready(&self) -> Option<bool> {
         let client = self.client;
         let call = self.begin();
@@ -105,7 +105,7 @@ impl Connection<'_> {
         Some(status == Ok(ServingStatus::Serving))
     }
 
-    /// Probes read the HTTP status, and scripts the body.
+    /// The HTTP status and the body must agree, because probes read the status and scripts read the body.
     async fn is_healthy(&self, path: &str) -> Option<bool> {
         let (status, text) = self.api.get(path).await?;
         let body = serde_json::from_str::<Value>(&text).unwrap_or_default();

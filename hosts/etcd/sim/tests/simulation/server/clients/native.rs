@@ -30,7 +30,7 @@ pub(super) async fn run(client: &Client) {
         .await;
 }
 
-/// Returns `Some` if the member has served it throughout.
+/// Runs one native session. Returns `Some` if the member has served it throughout.
 pub(super) async fn session(connection: &Connection<'_>) -> Option<()> {
     let client = connection.client;
     let platform: Arc<dyn Platform> =
@@ -63,7 +63,7 @@ async fn connect_to_wrong_group(client: &Client, platform: &Arc<dyn Platform>) {
         .check(|_| Native.require(!is_accepted, || "a client of another group is accepted".into()));
 }
 
-/// It must reach neither the key space nor the server's own lease.
+/// A native client must reach neither the key space nor the server's own lease.
 async fn be_refused(client: &Client, handle: &Handle) {
     let reserved = LeaseId::new(RESERVED_LEASE).unwrap();
     let result = match client.below(3) {

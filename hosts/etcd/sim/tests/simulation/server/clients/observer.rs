@@ -1,4 +1,5 @@
-//! A client that observes an election, slowly at times, queries its leader, and changes that faster than it reads.
+//! A client that observes an election, at times slowly. It also queries the leader, and changes the leader faster than
+//! it reads.
 
 use std::time::Duration;
 

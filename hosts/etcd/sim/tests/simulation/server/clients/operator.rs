@@ -68,7 +68,7 @@ async fn compare_hashes(client: &Client) -> Option<()> {
     client.executor().timeout(Duration::from_millis(500), all).await.map(drop)
 }
 
-/// It reports the status at once, and then each change.
+/// A health watch reports the status immediately, and then each change.
 async fn watch_health(connection: &Connection<'_>) -> Option<()> {
     use ServingStatus::{NotServing, ServiceUnknown, Serving};
     let client = connection.client;
@@ -186,7 +186,7 @@ async fn expect(
     Some(())
 }
 
-/// `None` if the member is unavailable.
+/// Makes a call. Returns `None` if the member is unavailable.
 async fn call<R: Message + Default + 'static>(
     connection: &Connection<'_>,
     method: Method,

@@ -74,7 +74,7 @@ async fn compare(node: &Node, state: &KeySpace) -> Result<(), String> {
     same(&list.members, &state.members.values().cloned().collect())
 }
 
-/// All that a watch gets before the response to its progress request.
+/// Returns all changes that a watch receives before the response to its progress request.
 async fn changes(node: &Node, start_revision: i64) -> Vec<KeyValue> {
     let create = WatchCreateRequest { range_end: vec![0], start_revision, ..Default::default() };
     let requests = [

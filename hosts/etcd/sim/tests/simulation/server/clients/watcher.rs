@@ -129,7 +129,7 @@ impl<'a> WatchStream<'a> {
             if matches!(request.request_union, Some(RequestUnion::CreateRequest(_))) {
                 self.connection.client.note_call("Watch", &request);
             }
-            // The responses tell if the stream has failed.
+            // If the stream has failed, its responses report that.
             let _ = requests.send(request);
         }
     }

@@ -41,7 +41,7 @@ async fn act(connection: &Connection<'_>) -> Option<()> {
         10..19 => {
             let put = requests::put(client);
             connection.put(put.clone()).await?;
-            // A follower has rarely applied it yet.
+            // Read at once, when a follower has rarely applied the put yet.
             match put.lease {
                 0 if client.one_in(2) => None,
                 0 => {

@@ -26,13 +26,14 @@ use crate::server::program::CLIENT_PORT;
 static SCHEMA: LazyLock<DescriptorPool> =
     LazyLock::new(|| DescriptorPool::decode(lessor_etcd::proto::DESCRIPTORS).unwrap());
 
-/// Hash maps take their keys from the thread, so this must not happen in the first run alone.
+/// Initialises the lazy statics before the simulation. Their hash maps advance the thread's hash keys, which would make
+/// the first run differ from later ones.
 pub(crate) fn preload() {
     LazyLock::force(&SCHEMA);
     lessor_server::embedded::Options::preload();
 }
 
-/// Its gRPC path, and those of the JSON gateway.
+/// A method's gRPC path, and its paths in the JSON gateway.
 #[derive(Clone, Copy)]
 pub(crate) struct Method(pub(crate) &'static str, pub(crate) &'static [&'static str]);
 
@@ -42,7 +43,7 @@ pub(crate) type Replies<T> = LocalBoxStream<'static, Result<T, Status>>;
 pub(super) enum Encoding {
     Grpc,
     Gzip,
-    /// With the text that follows the opening brace.
+    /// JSON, with unknown fields to insert after the opening brace.
     Json(&'static str),
 }
 
@@ -58,7 +59,7 @@ impl Front {
         let descriptor = descriptor(method);
         let limit = self.server.settings.limits.request_bytes + MESSAGE_OVERHEAD_BYTES.get();
         let encoding = match self.draw_encoding(method) {
-            // It can grow a message beyond the limit.
+            // Gzip can grow a message beyond the limit.
             Encoding::Gzip if message.len() + 40 > limit => Encoding::Grpc,
             encoding @ (Encoding::Grpc | Encoding::Gzip | Encoding::Json(_)) => encoding,
         };
@@ -167,7 +168,7 @@ impl Front {
         responses.try_flatten_stream().boxed_local()
     }
 
-    /// In any unit of which it is a multiple, with at most eight digits.
+    /// Formats a `grpc-timeout` value, in a random unit that represents it exactly in at most eight digits.
     fn spell(&self, timeout: Duration) -> String {
         let second = 1_000_000_000;
         let units = [
@@ -194,12 +195,12 @@ pub(crate) fn grpc_request(
     grpc(path).body(body(chunks)).unwrap()
 }
 
-/// A gRPC message.
+/// Frames a gRPC message.
 pub(crate) fn frame(message: &[u8]) -> Vec<u8> {
     [&[0][..], &u32::try_from(message.len()).unwrap().to_be_bytes(), message].concat()
 }
 
-/// Like most clients, it accepts gzip without wanting it.
+/// Begins a gRPC request. Like most clients, it accepts gzip without asking for it.
 fn grpc(path: &str) -> Builder {
     Request::post(format!("http://member/{path}"))
         .header("content-type", "application/grpc")

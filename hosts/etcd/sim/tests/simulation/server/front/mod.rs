@@ -28,7 +28,7 @@ const PING: Duration = Duration::from_secs(1);
 #[derive(Clone)]
 pub(crate) struct Front {
     client: Client,
-    /// Its index in the model.
+    /// The index of the server's process in the model.
     process: usize,
     pub(crate) server: Server,
     sender: http2::SendRequest<Body>,
@@ -40,7 +40,7 @@ pub(crate) struct Front {
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Route {
     Http2,
-    /// On a connection of its own to this port.
+    /// HTTP/1, on a new connection to this port.
     Http1(u16),
 }
 
@@ -58,7 +58,8 @@ impl Front {
         Some(Self { client, process, server, sender, requires_leader: false, has_deadlines: false })
     }
 
-    /// `None` if the connection fails. Over HTTP/2 the request is sent even if the future is not polled.
+    /// Sends a request, and yields `None` if the connection fails. Over HTTP/2 the request is sent even if the future
+    /// is not polled.
     pub(crate) fn send(
         &self,
         request: Request<Body>,
@@ -74,12 +75,12 @@ impl Front {
             let stream = client.connect(process, port).await?;
             let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.ok()?;
             tokio::spawn(connection);
-            // It has no pings with which to notice a silent connection.
+            // HTTP/1 has no pings with which to notice a silent connection.
             tokio::time::timeout(2 * PING, sender.send_request(request)).await.ok()?.ok()
         })
     }
 
-    /// The whole response.
+    /// Sends a request, and returns the whole response.
     pub(crate) async fn fetch(
         &self,
         request: Request<Body>,
@@ -90,7 +91,7 @@ impl Front {
         Some((head.status, body.to_bytes()))
     }
 
-    /// From any port that has the endpoints for monitoring.
+    /// Sends a GET to any port that has the monitoring endpoints.
     pub(crate) async fn get(&self, path: &str) -> Option<(StatusCode, String)> {
         let routes = [Route::Http2, Route::Http1(CLIENT_PORT), Route::Http1(METRICS_PORT)];
         let request = Request::get(format!("http://member{path}")).body(Body::empty()).unwrap();
@@ -112,7 +113,7 @@ impl Front {
         Some(status)
     }
 
-    /// The server's metrics must have counted this outcome of a call.
+    /// Records the outcome of a call, which the server's metrics must have counted.
     fn count(&self, path: &str, code: Code) {
         self.client.model(|model| {
             let outcomes = &mut model.process_mut(self.process).traffic.outcomes;

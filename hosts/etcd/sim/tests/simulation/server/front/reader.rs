@@ -20,14 +20,14 @@ use crate::server::checkers::cluster;
 use crate::server::model::Known;
 use crate::server::property::Property::{Limits, Protocol};
 
-/// The request.
+/// What the reader needs to know about the request.
 pub(super) struct Sent {
     pub(super) path: &'static str,
     pub(super) method: MethodDescriptor,
     pub(super) encoding: Encoding,
     pub(super) is_too_large: bool,
     pub(super) known: Known,
-    /// The server must not give up before.
+    /// The server must not report a timeout before this time.
     pub(super) deadline: Option<Instant>,
 }
 
@@ -119,7 +119,7 @@ impl Reader {
             self.front.count(path, Code::Ok);
         }
         if !path.starts_with("grpc.health") {
-            // It has only the field that every response begins with.
+            // `UnlockResponse` has only the header, which every response begins with.
             let header = UnlockResponse::decode(message.clone()).unwrap().header;
             client.check(|model| cluster::header(model, *process, *known, header));
         }
@@ -130,8 +130,8 @@ impl Reader {
         failure.map_or(Ok(()), |status| Err(self.fail(status)))
     }
 
-    /// A missed deadline leaves the outcome unknown, like a broken connection. Whatever a limit of the front refuses
-    /// has not been executed, like a call that gets `too many requests`.
+    /// A missed deadline leaves the outcome unknown, like a broken connection. A call that one of the server's limits
+    /// refuses has not been executed, like a call that gets `too many requests`.
     fn fail(&self, status: Status) -> Status {
         let Sent { path, method, deadline, is_too_large, .. } = &self.sent;
         self.front.count(path, status.code());

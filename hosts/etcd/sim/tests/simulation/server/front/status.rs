@@ -31,7 +31,7 @@ pub(crate) fn error_of(status: &Status) -> Option<Error> {
     errors.iter().copied().find(|error| error.to_string() == status.message())
 }
 
-/// As etcd's gateway has it.
+/// Returns the HTTP status that etcd's gateway uses for a gRPC code.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the others are failures of the server")]
 pub(crate) fn http_status(code: Code) -> u16 {
     match code {
@@ -47,7 +47,7 @@ pub(crate) fn http_status(code: Code) -> u16 {
     }
 }
 
-/// The call may have taken effect.
+/// Returns the status of a call that may have taken effect.
 pub(super) fn unknown() -> Status {
     Status::unavailable(Error::Timeout.to_string())
 }
@@ -60,7 +60,7 @@ pub(super) fn is_too_large(status: &Status) -> bool {
     status.code() == Code::ResourceExhausted && status.message().contains("larger than max")
 }
 
-/// Whether the server has refused the call for its load.
+/// Whether the server has refused the call to shed load.
 pub(crate) fn is_shed(status: &Status) -> bool {
     let names_limit =
         ["--max-streams", "unread responses"].iter().any(|it| status.message().contains(it));
@@ -76,7 +76,7 @@ pub(super) fn may_shed(status: &Status, method: &MethodDescriptor, server: &Serv
     } else if status.message().contains("unread responses") {
         MAX_UNSENT_BYTES.get().min(MAX_TOTAL_UNSENT_BYTES.get()) < 1 << 20
     } else {
-        // After this code etcd's Go client gives up its watches and keep-alives.
+        // A streaming call must not get this code, because etcd's Go client then gives up its watches and keep-alives.
         let calls = if method.name() == "Check" { MAX_ADMIN_CALLS } else { MAX_CALLS };
         !method.is_client_streaming() && (calls.get() < 64 || MAX_RECEIVED_BYTES.get() < 1 << 16)
     }

@@ -16,32 +16,32 @@ pub(crate) use self::validation::defects;
 mod txn;
 mod validation;
 
-/// Hidden from clients.
+/// The ID of the lease that nodes use for read indexes. It is hidden from clients.
 pub(crate) const RESERVED_LEASE: i64 =
     lessor::RequestId(u64::from_be_bytes(*b"readindx")).lease().get();
-/// What a version counts towards the quota besides its key and value, what a lease counts, and what an item counts besides its key.
+/// The quota overhead in bytes of a version (besides its key and value), a lease, and an item (besides its key).
 pub(crate) const VERSION_BYTES: u64 = 256;
 pub(crate) const LEASE_BYTES: u64 = 128;
 pub(crate) const ITEM_BYTES: u64 = 128;
 
 #[derive(Clone)]
 pub(crate) struct KeySpace {
-    /// From revision 1 on, including those that are compacted.
+    /// Every revision from 1 on, including those that are compacted.
     revisions: Vec<Arc<Revision>>,
     pub(crate) compacted: i64,
     /// The last compaction that a client has asked for.
     pub(crate) compacted_on_request: i64,
-    /// With their TTL in seconds.
+    /// The TTL in seconds of each lease.
     pub(crate) leases: BTreeMap<i64, i64>,
-    /// How many leases clients have got.
+    /// How many leases have been granted to clients.
     pub(crate) grants: u64,
-    /// Those of native clients.
+    /// The items that native clients have attached.
     pub(crate) items: BTreeSet<Vec<u8>>,
     pub(crate) cluster_id: u64,
     pub(crate) members: BTreeMap<u64, Member>,
     /// How many writes the quota has refused.
     pub(crate) refusals: u32,
-    /// The live bytes at the last of them, unless a write has grown since.
+    /// The live bytes at the last refusal, unless a write has increased them since.
     pub(crate) refused_at: Option<u64>,
 }
 
@@ -118,7 +118,7 @@ impl KeySpace {
         self.live_bytes() + bytes <= live_limit(quota)
     }
 
-    /// The most bytes for which it has room.
+    /// The number of bytes that still fit in the quota.
     pub(crate) fn room(&self, quota: u64) -> u64 {
         live_limit(quota).saturating_sub(self.live_bytes())
     }
@@ -195,7 +195,7 @@ impl KeySpace {
         result
     }
 
-    /// Where it stops is part of the format, since all members must stop there.
+    /// The revision at which this compaction stops is part of the format, since all members must stop at the same one.
     fn compact_automatically(&mut self, limit: u64) {
         let mut target = limit;
         while self.history_bytes() > target && self.compacted < self.revision() {

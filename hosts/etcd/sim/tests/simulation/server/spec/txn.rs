@@ -21,9 +21,9 @@ use super::{KeySpace, Revision, contains, header};
 pub(super) struct Run<'a> {
     before: &'a KeySpace,
     next: Revision,
-    /// A scan visits these, which include deleted keys until they are compacted.
+    /// The keys that a scan visits. They include deleted keys until those are compacted.
     indexed: BTreeSet<&'a [u8]>,
-    /// What it may still visit, and return or compare.
+    /// The remaining budgets: keys to visit, and bytes to return or compare.
     visits: usize,
     bytes: usize,
 }

@@ -12,7 +12,7 @@ pub(crate) fn defects(txn: &TxnRequest, limits: &NodeLimits) -> Vec<Error> {
     let mut found = Vec::new();
     let mut total = 0;
     let mut note = |applies: bool, error| found.extend(applies.then_some(error));
-    // Each with its depth, and the longest lists of the levels above.
+    // Each entry has a transaction, its depth, and the summed lengths of the longest list at each level above it.
     let mut levels = vec![(txn, 1, 0)];
     while let Some((TxnRequest { compare, success, failure }, depth, above)) = levels.pop() {
         let width = above + compare.len().max(success.len()).max(failure.len());
@@ -44,7 +44,7 @@ pub(crate) fn defects(txn: &TxnRequest, limits: &NodeLimits) -> Vec<Error> {
 }
 
 /// Whether one operation may put a key that another may put or delete. etcd 3.5 overlooks a delete without an upper
-/// bound, and one in a nested transaction after that of the put.
+/// bound, and a delete in a nested transaction that follows the put's nested transaction.
 fn has_duplicate(operations: &[RequestOp]) -> bool {
     let is_nested = |at: usize| matches!(operations[at].request, Some(Request::RequestTxn(_)));
     let all = (0..operations.len())
