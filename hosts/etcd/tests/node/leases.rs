@@ -21,7 +21,7 @@ async fn delayed_keep_alive_ttl() {
                 .await;
         };
         let left = node.time_to_live(LeaseTimeToLiveRequest { id: 1, keys: false }).await.unwrap();
-        // Both are rounded down.
+        // Both TTLs are rounded down.
         assert!((left.ttl..=left.ttl + 1).contains(&renewed.ttl), "{renewed:?} with {left:?}");
     }
 }

@@ -1,4 +1,4 @@
-//! What users of watches, locks and elections wait for. Each measurement prints a figure and a 99th percentile in ms.
+//! Benchmarks of watches, locks and failover. Each prints one figure and a 99th percentile in ms.
 #![expect(clippy::disallowed_methods, reason = "a benchmark reads the clock")]
 
 use std::cell::Cell;
@@ -18,8 +18,8 @@ use crate::load::{CONNECTIONS, grant, percentile};
 /// etcd holds a write that it has forwarded to a dead leader for 7 s, so a short timeout is its best setting.
 const FAILOVER_TIMEOUT: Duration = Duration::from_millis(50);
 
-/// The median time in ms from sending a put to its event, over all watchers. Each has a stream of its own. The next
-/// put is sent when all have the event.
+/// Prints the median time in ms from sending a put to its event, over all watchers. Each watcher has its own stream.
+/// The next put is sent when all watchers have the event.
 pub(crate) async fn watch(
     writer: &str,
     watched: &str,
@@ -61,8 +61,8 @@ pub(crate) async fn watch(
     Ok(())
 }
 
-/// Handovers per second of a lock whose clients, spread over the members, release it at once. A handover lasts from
-/// sending `Unlock` until the next `Lock` returns.
+/// Prints the handovers per second of a lock whose clients, spread over the members, release it immediately. A handover
+/// lasts from sending `Unlock` until the next `Lock` returns.
 pub(crate) async fn lock(
     urls: &[String],
     clients: usize,
@@ -92,14 +92,15 @@ pub(crate) async fn lock(
     Ok(())
 }
 
-/// The longest time in ms between two successful puts, while the caller kills the leader. It has no percentile.
+/// Prints the longest time in ms between two successful puts, while the caller kills the leader. The percentile is
+/// printed as 0.
 pub(crate) async fn failover(url: &str, duration: Duration) -> Result<(), Status> {
     let client = Client::new(url);
     client.put("key", [0; 16], 0).await?;
     let start = Instant::now();
     let mut last = start;
     let mut longest = Duration::ZERO;
-    // The gap must have ended.
+    // The loop ends only after a successful put, so that an outage in progress is measured in full.
     while last - start < duration {
         assert!(last.elapsed() < Duration::from_secs(60), "no put has succeeded for a minute");
         if let Ok(Ok(_)) = timeout(FAILOVER_TIMEOUT, client.put("key", [0; 16], 0)).await {

@@ -43,7 +43,7 @@ pub(crate) async fn measure(
     Ok(())
 }
 
-/// In milliseconds.
+/// Returns a percentile of the latencies, in milliseconds.
 pub(crate) fn percentile(latencies: &mut [Duration], percent: usize) -> f64 {
     latencies.select_nth_unstable(latencies.len() * percent / 100).1.as_secs_f64() * 1e3
 }

@@ -9,7 +9,7 @@ use lessor_etcd::proto::etcdserverpb::{
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
 
-/// At most twelve, up to which Go sorts equal elements in a stable order.
+/// There must be at most twelve keys, because Go's sort is stable only up to that length.
 const KEYS: [&[u8]; 10] = [b"\0", b"a", b"a\0", b"ab", b"b", b"b/1", b"b/2", b"c", b"d", b"\xff"];
 
 pub(crate) struct Requests {

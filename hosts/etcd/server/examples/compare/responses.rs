@@ -75,7 +75,7 @@ pub(crate) async fn compare(urls: [&str; 2], count: u64, seed: u64) -> Result<()
             let (one, other) = tokio::try_join!(one.catch_up(revision), other.catch_up(revision))?;
             assert_eq!(one, other, "watch responses up to revision {revision}");
             events += one.values().map(|log| log.events.len()).sum::<usize>();
-            // Only now, since a compaction may cancel a watch that is behind.
+            // Compact only after the comparison, since a compaction may cancel a watch that is behind.
             let request =
                 CompactionRequest { revision: pair.requests.some_revision(), physical: true };
             call!("KV/Compact", request, CompactionResponse);
@@ -138,7 +138,7 @@ struct WatchStream {
     requests: UnboundedSender<WatchRequest>,
     responses: Streaming<WatchResponse>,
     open: Vec<i64>,
-    /// Since the last comparison.
+    /// The responses for each watch ID since the last comparison.
     logs: BTreeMap<i64, WatchLog>,
 }
 
@@ -174,7 +174,8 @@ impl WatchStream {
         Ok(())
     }
 
-    /// etcd drops a progress request while a watch is behind, so it is repeated.
+    /// Waits for progress up to `revision`, and takes the logs. etcd drops a progress request while a watch is behind,
+    /// so the request is repeated.
     async fn catch_up(&mut self, revision: i64) -> Result<BTreeMap<i64, WatchLog>, Status> {
         for _ in 0..500 {
             self.send(RequestUnion::ProgressRequest(WatchProgressRequest {}));
@@ -210,7 +211,8 @@ impl WatchStream {
             return Ok(None);
         }
         if response.compact_revision != 0 {
-            // etcd keeps such a watch, and sends no progress, until the client cancels it. Only etcd confirms that.
+            // etcd keeps a compacted watch, and sends no progress, until the client cancels it. Only etcd confirms the
+            // cancellation.
             self.send(RequestUnion::CancelRequest(WatchCancelRequest { watch_id: id }));
         }
         if created || canceled && self.open.contains(&id) {

@@ -1,4 +1,4 @@
-//! What `etcdctl` does to a cluster.
+//! The administrative RPCs that `etcdctl` sends to a cluster.
 
 use lessor::LogIndex;
 use lessor_etcd::proto::etcdserverpb::{
@@ -11,7 +11,7 @@ use tonic::Code;
 use crate::cluster::{assert_revisions_rise, leader, listed, member, put, three};
 use crate::process::{Server, eventually, is_renewed, served};
 
-/// A repetition after a timeout may find its work done.
+/// Removes a member. A retry after a timeout may find that the member is already removed.
 async fn remove(server: &Server, id: u64) {
     let remove = async || {
         server
@@ -55,7 +55,7 @@ async fn rejoin_after_disk_loss() {
     assert_eq!(add(&servers[0], "nowhere").await, Err(Code::InvalidArgument));
     let mut lost = servers.remove(2);
     let mut id = 3;
-    // Its flags stay those of a founder, as in a StatefulSet.
+    // The lost member keeps a founder's flags, as in a StatefulSet.
     for starts_first in [false, true] {
         assert_eq!(lost.client.count("a").await, 1);
         lost.signal("KILL").await;
@@ -66,7 +66,7 @@ async fn rejoin_after_disk_loss() {
         remove(&servers[1], id).await;
         eventually(async || listed(&servers[0]).await == [1, 2]).await;
         if starts_first {
-            // If no peer responds at its start, it tries its first ID, and leaves no store behind.
+            // If no peer responds at startup, the member tries its original ID, and leaves no store behind.
             for server in &servers {
                 server.send("STOP").await;
             }
@@ -94,7 +94,7 @@ async fn rejoin_after_disk_loss() {
         lost.signal("TERM").await;
         lost.spawn().ready().await;
     }
-    // The leader too can be removed, even through itself.
+    // The leader can be removed too, even by a request to itself.
     eventually(async || {
         move_leader(&lost, 1).await
             || move_leader(&servers[1], 1).await
@@ -174,7 +174,7 @@ async fn defragment_and_restore_snapshot() {
         }
         Ok(file)
     };
-    // The store gets it only with the next flush.
+    // This put reaches the store only with the next flush.
     put(&server, "a-last", "", 0).await;
     let file = served(download).await.unwrap();
     let (store, hash) = file.split_at(file.len() - 32);
@@ -192,7 +192,7 @@ async fn defragment_and_restore_snapshot() {
     assert_eq!(restored.client.count("a").await, 2);
     assert_revisions_rise(&restored, revision + 1_000).await;
 
-    // The others join with the flags of founders.
+    // The other members join with founders' flags.
     let peers = [peer, free_address(), free_address()];
     let mut second = member(2, &peers, "");
     second.spawn().logged("member started").await;

@@ -1,4 +1,4 @@
-//! A healthy cluster meets another one, a drill, copies of its disks, and an operator's slips.
+//! A healthy cluster is exposed to another cluster, a recovery drill, copies of its disks, and operator mistakes.
 
 use std::fs;
 use std::net::TcpListener;
@@ -35,7 +35,7 @@ fn restored(backup: &PathBuf, server: Server) -> Server {
     server
 }
 
-/// The source must be stopped or paused.
+/// Copies the store and the journal of `source`, which must be stopped or paused, to `server`.
 fn copied(source: &Server, server: Server) -> Server {
     for name in [STORE, JOURNAL].into_iter().filter(|name| file(source, name).exists()) {
         fs::copy(file(source, name), file(&server, name)).unwrap();
@@ -125,7 +125,7 @@ async fn volume_snapshots_start_elsewhere() {
     let (mut servers, originals, _) = production().await;
     let mut copies = Vec::new();
     for (server, id) in servers.iter().zip(1..) {
-        // A copy stops once a majority refuses it, and so young a store may not know each peer's address yet.
+        // A copy stops once a majority refuses it, and a store this new may not know each peer's address yet.
         let mut peers = originals.clone();
         peers[id - 1] = free_address();
         server.send("STOP").await;
@@ -135,7 +135,7 @@ async fn volume_snapshots_start_elsewhere() {
     assert_serve(&servers, 40).await;
     for (copy, original) in copies.iter_mut().zip(&servers) {
         copy.spawn();
-        // An original that is silent for an election timeout is taken to have moved.
+        // If an original is silent for an election timeout, its peers assume that it has moved.
         let is_noticed = || original.times_logged("a copy of this member's store") > 0;
         let is_displaced = || {
             original.times_logged("knows another store")

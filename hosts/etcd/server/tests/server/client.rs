@@ -29,7 +29,7 @@ impl Client {
         Ok(grpc.unary(Request::new(request), path, ProstCodec::default()).await?.into_inner())
     }
 
-    /// etcd sends the headers only with its first response, so there must be a request.
+    /// Opens a stream. etcd sends the headers only with its first response, so a first request is required.
     pub(crate) async fn stream<Q, R>(
         &self,
         method: &str,

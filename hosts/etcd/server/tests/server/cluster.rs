@@ -89,7 +89,7 @@ async fn replace_and_restore_members() {
     let (mut servers, mut peers) = three("").await;
     put(&servers[0], "a", "1", 0).await;
     put(&servers[0], "a", "2", 0).await;
-    // It is promoted before each change, since the leader may change at any time.
+    // Member 1 is promoted before each membership change, since the leader may change at any time.
     let admin = Admin::new(&Security::None, "leases", MemberId(1), &peers[0]);
 
     peers.push(free_address());
@@ -130,7 +130,7 @@ async fn replace_and_restore_members() {
     assert_revisions_rise(&restored, last).await;
     assert_eq!((restored.client.count("a").await, listed(&restored).await), (1, vec![1]));
 
-    // Killed, so that its log has entries that its tables lack.
+    // The joiner is killed, so that its log has entries that its tables lack.
     put(&joiner, "ab", "1", 0).await;
     assert_eq!(joiner.client.count("a").await, 2);
     joiner.signal("KILL").await;

@@ -21,7 +21,7 @@ async fn defragment(server: &Server) {
     .await;
 }
 
-/// Has one stream or waiting call of each kind at the first member, while all members defragment in turn.
+/// Keeps one stream or waiting call of each kind open at the first member, while all members defragment in turn.
 async fn stream_through_defrag(servers: &[Server]) -> Result<(), Status> {
     let client = &servers[0].client;
     let holder = client.grant(86_400).await?;

@@ -96,7 +96,7 @@ async fn flag_parsing_matches_etcd() {
         server.post("kv/txn", &format!(r#"{{"success":[{ranges}]}}"#)).await.0
     };
     assert!(txn(2).await != 400 && txn(3).await == 400);
-    // One and a half election timeouts, rounded up.
+    // The minimum TTL is one and a half election timeouts, rounded up.
     assert_eq!(server.post("lease/grant", r#"{"TTL":1}"#).await.1["TTL"], "5");
 }
 

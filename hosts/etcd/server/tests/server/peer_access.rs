@@ -10,7 +10,7 @@ const WARNING: &str = "a client can download the store";
 const FILES: &str = "--cert-file member --key-file member --trusted-ca-file clients \
     --peer-cert-file member --peer-key-file member --peer-trusted-ca-file peers";
 
-/// All have the same name, so that only signatures tell them apart.
+/// Every authority has the same name, so that only signatures tell them apart.
 fn authority(parent: Option<&Authority>) -> Authority {
     certificates::authority("authority", parent)
 }
@@ -29,7 +29,7 @@ fn write(server: &Server, name: &str, text: &str) {
     std::fs::write(&new, text).and_then(|()| std::fs::rename(new, path)).unwrap();
 }
 
-/// Returns its peer address too.
+/// Returns a server that is not yet started, and its peer address.
 fn prepare(root: &Authority, flags: &str) -> (Server, String) {
     let peer = free_address();
     let server =

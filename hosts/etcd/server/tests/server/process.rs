@@ -28,7 +28,7 @@ pub(crate) struct Server {
     pub(crate) arguments: Vec<String>,
     pub(crate) directory: TempDir,
     pub(crate) variables: Vec<(String, String)>,
-    /// Of the last process.
+    /// The log output of the latest process.
     log: Arc<Mutex<String>>,
     child: Option<Child>,
     ready: Option<oneshot::Receiver<()>>,
@@ -40,7 +40,8 @@ pub(crate) fn command(directory: &Path) -> Command {
     command
 }
 
-/// The server on a tmpfs of 256 MiB, in which the shell runs `prepare` first. `None` if this user cannot mount one.
+/// Returns a command that runs the server on a tmpfs of 256 MiB, after the shell has run `prepare` there. Returns
+/// `None` if this user cannot mount a tmpfs.
 #[cfg(target_os = "linux")]
 pub(crate) async fn on_small_disk(directory: &Path, prepare: &str) -> Option<Command> {
     let script = format!(
@@ -160,7 +161,7 @@ impl Server {
     }
 }
 
-/// HTTP/1.0, whose response simply ends with the connection.
+/// Sends a request in HTTP/1.0, whose response simply ends with the connection.
 pub(crate) async fn http(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
     request: &str,
@@ -179,7 +180,7 @@ pub(crate) async fn http(
     Some((head.split(' ').nth(1)?.parse().ok()?, body.to_owned()))
 }
 
-/// Whether a keep-alive reports a TTL. A slow one deducts its age.
+/// Whether the TTL that a keep-alive reports matches `ttl`. A slow keep-alive reports less, as it deducts its own age.
 pub(crate) fn is_renewed(reported: i64, ttl: i64) -> bool {
     (ttl - 60..=ttl).contains(&reported)
 }
@@ -193,7 +194,7 @@ pub(crate) async fn eventually(holds: impl AsyncFn() -> bool) {
     timing::eventually("a condition", async || holds().await.then_some(())).await;
 }
 
-/// Repeats an idempotent call through timeouts and elections.
+/// Retries an idempotent call through timeouts and elections.
 pub(crate) async fn served<T>(call: impl AsyncFn() -> Result<T, Status>) -> Result<T, Status> {
     let is_final = |result: &Result<T, Status>| !result.as_ref().is_err_and(is_transient);
     timing::eventually("a response", async || Some(call().await).filter(is_final)).await

@@ -211,6 +211,6 @@ async fn shutdown_dequeues_waiters() {
     server.signal("TERM").await;
     assert_eq!(waiter.await.unwrap().unwrap_err().code(), Code::Unavailable);
     server.spawn().ready().await;
-    // The server waits only so long for its waiters to leave.
+    // At shutdown the server waits only a limited time for its waiters to leave the queue.
     assert_timely(server.client.count("l/").await == 1, "the waiter's key is still there");
 }

@@ -112,7 +112,7 @@ async fn backup_without_leader() {
     eventually(async || admin.status().await.is_ok()).await;
     let backup = admin.backup(file(survivor, "backup")).await;
     survivor.signal("KILL").await;
-    // It may succeed, if an election has caused a checkpoint.
+    // The backup may succeed if an election has caused a checkpoint.
     if let Err(error) = backup {
         assert!(error.to_string().contains("--force-new-cluster"), "{error}");
     } else {

@@ -47,7 +47,7 @@ async fn open_killed_server(release: &str, files: &[&str], cluster_id: u64) -> S
     assert_eq!((header.cluster_id, header.member_id), (cluster_id, 3_814_588_639));
     assert_history(&server.client, 10).await;
     assert_leases(&server.client, &[b"a", b"c\xff"], &[b"l/7"]).await;
-    // By now it has the current formats.
+    // By now the data directory has the current formats.
     server.signal("KILL").await;
     server.spawn().ready().await;
     assert_history(&server.client, 10).await;

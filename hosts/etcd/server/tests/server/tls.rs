@@ -15,7 +15,7 @@ use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 use crate::process::{Server, eventually, http};
 
-/// An authority, and a certificate of it for clients, servers and peers.
+/// An authority, and a certificate that it has issued for clients, servers and peers.
 struct Credentials {
     authority: Authority,
     identity: Identity,
@@ -70,7 +70,7 @@ impl Credentials {
     }
 }
 
-/// Returns its peer address too.
+/// Starts a server with TLS, and returns it with its peer address.
 async fn start(credentials: &Credentials) -> (Server, String) {
     let flags = "--cert-file cert --key-file key --trusted-ca-file ca --client-cert-auth \
         --peer-cert-file cert --peer-key-file key --peer-trusted-ca-file ca --peer-client-cert-auth=true";
