@@ -228,7 +228,7 @@ fn demote(bencher: Bencher<'_, '_>, leases: u64) {
 /// The first checkpoint of all leases, which are due at once, at the core's rate limit.
 #[divan::bench(args = LEASES, sample_count = SAMPLES, sample_size = 1)]
 fn checkpoint_pass(bencher: Bencher<'_, '_>, leases: u64) {
-    // Long before any is due again.
+    // The pass ends long before any lease is due for its next checkpoint.
     let end = NOW.saturating_add(Config::default().checkpoint_interval + Duration::from_secs(60));
     all(
         bencher,

@@ -383,6 +383,6 @@ const ROWS: TableDefinition<i64, (u64, u64)> = TableDefinition::new("lessor.leas
 const LEASES: u64 = 1_000_000;
 const ROUNDS: usize = 3;
 const ROUND: Duration = Duration::from_secs(1);
-/// Short, so that both engines see the same background load.
+/// The turns are many and short, so that both engines see the same background load.
 const TURNS: usize = 101;
 const TURN: Duration = Duration::from_millis(20);

@@ -245,7 +245,7 @@ struct Timed<'a, F> {
     longest_poll: Arc<LongestPoll>,
 }
 
-/// In nanoseconds.
+/// The longest poll in wall and CPU time, in nanoseconds.
 #[derive(Default)]
 struct LongestPoll {
     wall: AtomicU64,

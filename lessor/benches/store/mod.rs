@@ -29,7 +29,7 @@ pub(crate) fn fill(path: &Path, leases: u64) -> Outcome {
     Ok(backend.commit(Transaction { after, applied, digest, reset: false, changes })?)
 }
 
-/// In the target directory, because the system's temporary directory may be a tmpfs.
+/// Creates a temporary directory in the target directory, because the system's temporary directory may be a tmpfs.
 pub(crate) fn temp_dir() -> Outcome<tempfile::TempDir> {
     Ok(tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"))?)
 }

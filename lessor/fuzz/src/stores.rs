@@ -23,7 +23,7 @@ use crate::{Canary, records};
 /// The changes to a store's bytes.
 #[derive(Arbitrary, Debug)]
 struct Corruption {
-    /// Whether it was closed, or left open by a crash.
+    /// Whether the store was closed, rather than left open by a crash.
     closed: bool,
     /// How many bytes are truncated.
     missing: Option<u32>,

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-/// By path and by the number of leases: instructions per operation, and cache lines if the path ends with [`LINES`].
+/// The counts by path and number of leases. They are instructions per operation, or cache lines if the path ends with
+/// [`LINES`].
 #[derive(Clone, PartialEq, Debug, Default)]
 pub(crate) struct Figures {
     /// The compiler version and the platform.

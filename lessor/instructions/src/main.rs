@@ -155,7 +155,8 @@ impl Run {
         Ok(Self { leases, metric, valgrind, profiles })
     }
 
-    /// The n-th profile is that of the n-th path that the program names.
+    /// Waits for valgrind, and adds its counts to `figures`. The n-th profile belongs to the n-th path that the program
+    /// prints.
     fn finish(self, figures: &mut Figures) -> Result<(), String> {
         let output = self.valgrind.wait_with_output().map_err(|error| error.to_string())?;
         if !output.status.success() {
@@ -227,7 +228,7 @@ fn measured(work: &mut dyn FnMut()) {
 const MEASURED: &str = "lessor_instructions::measured";
 const BASELINE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/baseline.txt");
 const SIZES: [u64; 3] = [1_000, 100_000, 1_000_000];
-/// More than fit in the simulated caches.
+/// More leases than fit in the simulated caches.
 const LEASES_FOR_LINES: u64 = SIZES[1];
 /// Typical caches of one core: size, associativity and line size.
 const CACHES: [&str; 4] =

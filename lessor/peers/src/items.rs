@@ -13,7 +13,7 @@ use crate::{Heap, Ours, Peer};
 
 /// A peer that keeps items.
 pub trait WithItems: Peer {
-    /// Its type of item.
+    /// The peer's item type.
     type Item: for<'a> From<&'a str>;
 
     /// Attaches new items to an existing lease.

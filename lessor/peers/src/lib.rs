@@ -19,7 +19,7 @@ pub use ours::Ours;
 
 /// A lease table under comparison.
 pub trait Peer: Sized {
-    /// Its column of the table.
+    /// The heading of the peer's column in the table.
     const NAME: &str;
 
     /// An empty primary.
@@ -85,19 +85,20 @@ pub fn at(call: u64) -> Instant {
     START.saturating_add(Duration::from_micros(call))
 }
 
-/// Too short for a checkpoint.
+/// A TTL that is too short for a checkpoint.
 #[must_use]
 pub fn short_ttl(number: u64) -> Ttl {
     Ttl::from_secs(60 + number % 240)
 }
 
-/// Long enough for a checkpoint, and so varied that a million leases do not pile up: 500 a second.
+/// A TTL that is long enough for a checkpoint, and varied enough that a million leases do not pile up: 500 expire per
+/// second.
 #[must_use]
 pub fn long_ttl(number: u64) -> Ttl {
     Ttl::from_secs(1_000 + number % 2_000)
 }
 
-/// All expire together.
+/// The same TTL for every lease, so that all expire together.
 #[must_use]
 pub fn piled_ttl(_: u64) -> Ttl {
     Ttl::from_secs(60)
@@ -116,7 +117,7 @@ const EXTEND: Duration = Duration::from_secs(1);
 mod tests {
     use super::*;
 
-    /// A peer that forgets its leases, or when they expire, would be fast.
+    /// Checks that a peer does the work: one that forgot its leases or their deadlines would be unfairly fast.
     fn keeps_leases<P: Clocked>() {
         let after = |secs| START.saturating_add(Duration::from_secs(secs));
         let mut peer = P::new();

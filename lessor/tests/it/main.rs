@@ -8,7 +8,7 @@ mod member;
 mod seed;
 mod store;
 
-/// Its name sorts first, so that it starts first and watches all other tests.
+/// This test's name sorts first, so that it starts first and watches all other tests.
 #[test]
 #[cfg(target_os = "linux")]
 fn a_test_that_hangs_is_ended() {

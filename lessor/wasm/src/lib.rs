@@ -49,7 +49,7 @@ fn act(lessor: &mut Lessor, now: Instant, ticket: Ticket, random: &mut Mixer) {
             return lessor.promote(now, Duration::from_secs(1));
         }
     };
-    // Many are rejected, which changes nothing.
+    // Many commands are rejected, which changes nothing.
     let _ = lessor.apply(now, command);
 }
 
@@ -67,7 +67,7 @@ fn carry_out(lessor: &mut Lessor, now: Instant, effect: Effect) {
     }
 }
 
-/// It serves as a hash, and as a generator of random numbers.
+/// A bit mixer that serves both as a hash and as a random number generator.
 struct Mixer(u64);
 
 impl Mixer {

@@ -45,7 +45,7 @@ impl Tables {
         table
     }
 
-    /// etcd's median divided by lessor's. It falls back to etcd without a store.
+    /// Returns etcd's median divided by lessor's. If etcd with a store was not measured, etcd without one is used.
     fn ratio(&self, operation: &str, leases: u64) -> Option<f64> {
         let etcd = self.0.median(operation, leases, ETCD);
         let etcd = etcd.or_else(|| self.0.median(operation, leases, ETCD_NO_STORE))?;
@@ -67,7 +67,7 @@ impl Tables {
 /// The columns after the ratio.
 const OTHERS: [&str; 3] = [ETCD_NO_STORE, ETCD_SAME_IDS, HEAP];
 
-/// With a comma between thousands.
+/// Formats a number with thousands separators.
 fn grouped(number: u64) -> String {
     if number < 1_000 {
         return number.to_string();

@@ -124,7 +124,7 @@ fn attach_and_detach() {
     assert_eq!(host.detach(2, &["foo"]), Err(Error::LeaseNotFound));
 }
 
-/// etcd has no such command.
+/// etcd has no claim command.
 #[test]
 fn claim_is_atomic_and_exclusive() {
     let mut host = Host::primary();
@@ -222,7 +222,7 @@ fn demote_fails_pending_renews() {
     assert_eq!(host.answers(), [], "each is answered once");
 }
 
-/// Bug 24: etcd replaces the channel that they wait on, so they hang forever.
+/// Bug 24: etcd replaces the channel that pending renews wait on, so they hang forever.
 #[test]
 fn repromote_keeps_pending_renews() {
     let mut host = Host::primary();
@@ -501,7 +501,7 @@ fn checkpoint_survives_promotion() {
     assert_eq!(host.remaining(1), Some(secs(4)));
 }
 
-/// etcd #13491, #17132: also after the second promotion.
+/// etcd #13491, #17132: checkpoints must also be scheduled after the second promotion.
 #[test]
 fn promote_schedules_next_checkpoint() {
     let mut host = Host::new(&Config::default().with_checkpoint_interval(secs(10)));
@@ -709,7 +709,7 @@ fn reset_after_lost_checkpoint() {
     assert_eq!(host.answers(), [Ok(Ttl::from_secs(100))]);
 }
 
-/// As above, but the checkpoint commits, so none can follow the reset.
+/// As above, but the checkpoint commits, so no checkpoint can follow the reset.
 #[test]
 fn reset_after_applied_checkpoint() {
     let mut host = primary_with_duplicate_reset();

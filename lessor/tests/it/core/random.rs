@@ -101,7 +101,7 @@ struct Case {
     rate: NonZeroU32,
     retry: Duration,
     interval: Duration,
-    /// Whether the calls are made as data.
+    /// Whether calls go through `Lessor::handle_input`.
     as_data: bool,
     steps: Vec<(Pass, Action)>,
 }
@@ -672,7 +672,7 @@ impl Harness {
             | Input::Timeout => None,
         };
         if let Some(id) = revoked {
-            // It was proposed after these, so they are applied or lost.
+            // The revoke was proposed after these checkpoints, so they are already applied or lost.
             for checkpoints in &mut self.proposed {
                 checkpoints.retain(|checkpoint| checkpoint.id != id);
             }
@@ -853,7 +853,7 @@ impl Harness {
         let mut rounds = 0;
         while self.model.primary && self.answers.len() + self.forgotten.len() < self.tickets.len() {
             if self.model.now > u64::MAX / 2 {
-                // The clock may saturate before they expire.
+                // The clock may saturate before the leases of the pending renews expire.
                 self.call(&Input::Demote)?;
                 break;
             }

@@ -84,7 +84,7 @@ enum Failure {
 struct Machine {
     store: Arc<Mutex<MemoryBackend>>,
     runtime: SlowDisk,
-    /// Hits the next commit.
+    /// The fault to inject into the next commit.
     fault: Arc<Mutex<Option<Fault>>>,
     crashed: Arc<Notify>,
 }

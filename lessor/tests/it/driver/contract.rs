@@ -25,7 +25,7 @@ enum Call {
     Resign,
 }
 
-/// The test plays the consensus library.
+/// A log through which the test plays the role of the consensus library.
 struct ScriptedLog(UnboundedSender<Call>, UnboundedReceiver<LogEvent>);
 
 impl Log for ScriptedLog {
@@ -100,7 +100,7 @@ fn grant(index: u64, term: u64, sequence: u64) -> LogEvent {
     entry(index, term, Some((sequence, Command::Grant { id: id(index.cast_signed()), ttl: TTL })))
 }
 
-/// Lease 1 has claimed the lock in the previous life. That entry must not answer the claim of lease 2.
+/// Lease 1 claimed the lock before the restart. That entry must not answer the claim of lease 2.
 #[tokio::test(start_paused = true)]
 async fn resumed_term_answers_no_request() {
     let mut engine = Engine::after([grant(1, 1, 1), grant(2, 1, 2), leads(2, 2)]).await;

@@ -53,7 +53,8 @@ fn replay(files: &[impl AsRef<Path>]) -> (Vec<Begin>, usize) {
                 Record::Start(start) => {
                     begins.push(start.begin);
                     if let Some(member) = member.filter(|_| start.begin == Begin::NextFile) {
-                        // Includes the private state.
+                        // Check that the replayed member matches the one at the start of this file, including its
+                        // private state.
                         let [now, then] = [&member, &start.member]
                             .map(|m| format!("{:?}", m.outputs().collect::<Vec<_>>()));
                         assert_eq!(now, then);

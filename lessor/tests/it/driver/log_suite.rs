@@ -80,7 +80,7 @@ async fn canary_log_never_commits() {
 const ONE: MemberId = MemberId(1);
 const TWO: MemberId = MemberId(2);
 
-/// Without the rule's name at its end.
+/// Returns the violation's message, without the rule's name at its end.
 fn text(violation: &LogViolation) -> String {
     let rule = format!(" (rule `{}`)", violation.rule());
     violation.to_string().strip_suffix(&rule).unwrap().to_owned()

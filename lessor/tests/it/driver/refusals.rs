@@ -12,7 +12,8 @@ use super::concurrency::engine;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// The first claims get these errors, of which `Unknown` comes after the claim is applied.
+/// Returns a handle that proxies to `engine`. The first claims get the errors in `claims`, and `Unknown` is returned
+/// after the claim is applied.
 fn remote(
     engine: &Handle,
     claims: Vec<Option<RequestError>>,
@@ -41,7 +42,7 @@ fn remote(
     handle
 }
 
-/// The watch lags at its first change.
+/// Relays only the first event of a watch, so that the watch lags at its first change.
 fn relay(engine: Handle, Watcher { scope, min_index, sender, .. }: Watcher) {
     tokio::spawn(async move {
         let mut events = Subscription::open(&engine, scope, min_index, 9).await.unwrap();
@@ -104,14 +105,14 @@ async fn refused_retry_leaves_no_item() {
     assert_eq!(items(&engine, &session).await, []);
 }
 
-/// As after a recovery that has lost both tickets, if the watch of the predecessor resumes first.
+/// This can happen after a recovery that has lost both tickets, if the watch of the predecessor resumes first.
 #[tokio::test(start_paused = true)]
 async fn lagged_waiter_needs_its_ticket() {
     let engine = engine().await;
     let (session, mutex) = contender(&remote(&engine, Vec::new(), refuse_items)).await;
     let _guard = mutex.lock().await.unwrap();
     let waiter = tokio::spawn(async move { mutex.lock().await });
-    // Between two polls.
+    // The offset makes the detach fall between two of the waiter's polls.
     sleep(Duration::from_millis(500)).await;
     engine.detach(session.lease(), items(&engine, &session).await).await.unwrap();
     assert_eq!(waiter.await.unwrap().unwrap_err(), Error::LockLost);

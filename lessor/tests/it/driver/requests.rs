@@ -230,7 +230,7 @@ async fn no_expiry_after_stop() {
         engine.handle.grant(Some(id(number)), ttl * SECOND).await.unwrap();
         engine.commit_begun().await;
     }
-    // The revoke of the first one.
+    // Wait for the revoke of the first lease.
     engine.commit_begun().await;
     let handle = engine.handle.clone();
     let stopping = tokio::spawn(async move { handle.stop().await });
@@ -375,7 +375,7 @@ async fn engine_exit_loses_lease() {
     assert!(ended.elapsed() <= TICK);
 }
 
-/// The reason must not be that the member was stopped.
+/// The reported reason must be the loss of the renewing task, not that the member was stopped.
 #[tokio::test(start_paused = true)]
 async fn guard_reports_runtime_shutdown() {
     let engine = Engine::open().await;
@@ -420,7 +420,7 @@ async fn disk_stall_keeps_renewed_lease() {
     }
 }
 
-/// A renew is timely by its arrival, however long it waits in the output queue.
+/// A renew is on time if it arrives on time, however long it then waits in the output queue.
 #[tokio::test(start_paused = true)]
 async fn timely_renew_succeeds_despite_delay() {
     let engine = Engine::open().await;
@@ -484,7 +484,7 @@ async fn blocked_renews_hold_no_permit() {
     }
 }
 
-/// Renews that wait behind a stalled subscriber must not exhaust the permits.
+/// Cancelled requests that were waiting for a ReadIndex must not keep their permits.
 #[tokio::test(start_paused = true)]
 async fn dropped_request_frees_resources() {
     let config = Config::default().with_queue(2.try_into().unwrap());
@@ -534,7 +534,7 @@ async fn stalled_subscriber_reports_lag() {
         handle.grant(Some(id(number)), 2 * SECOND).await.unwrap();
     }
 
-    // 16 batches are buffered in its stream, and one more is pending.
+    // 16 batches are buffered in the subscriber's stream, and one more is pending.
     sleep(2 * SECOND + 17 * SECOND / 2).await;
     assert_eq!(handle.leases(LeaseOrder::Id, None, usize::MAX).await.unwrap().len(), 23);
     sleep(60 * SECOND).await;
@@ -632,7 +632,7 @@ async fn subscribers_lag_independently() {
         let ttl = 2 * SECOND + number * 100 * MILLI;
         engine.handle.grant(Some(id(i64::from(number) + 1)), ttl).await.unwrap();
     }
-    // Until both are behind.
+    // Wait until both subscribers are behind.
     sleep(5 * SECOND).await;
     let mut taken = 0;
     while taken < 40 {
@@ -1069,12 +1069,12 @@ struct Engine {
 }
 
 impl Engine {
-    /// Ungated commits and the default configuration.
+    /// Starts an engine with the default configuration, whose commits do not wait for the test.
     async fn open() -> Self {
         Self::start(&Config::default(), false).await
     }
 
-    /// Each commit waits for the test.
+    /// Starts an engine whose commits each wait for the test.
     async fn held() -> Self {
         Self::start(&Config::default(), true).await
     }
@@ -1085,7 +1085,7 @@ impl Engine {
         Self::with(config, held, TokioRuntime::new(), observer, taken).await
     }
 
-    /// Commits take as long as the test says.
+    /// Starts an engine whose commits take as long as `disk` says.
     async fn on(disk: SlowDisk, config: &Config) -> Self {
         let taken = Arc::new(AtomicUsize::new(0));
         Self::with(config, false, disk, CountRequests(taken.clone()), taken).await

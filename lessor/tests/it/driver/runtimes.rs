@@ -44,7 +44,8 @@ impl Owner {
         self.runtime.block_on(self.leases.items(self.session.lease(), None, 9)).unwrap().unwrap()
     }
 
-    /// Runs `work` on a new runtime for so many turns, and shuts that down. Returns the output, if there is one.
+    /// Runs `work` on a new runtime for `turns` turns, and shuts that runtime down. Returns the output if `work` has
+    /// finished.
     fn run_elsewhere<T: Send + 'static>(
         &self,
         turns: usize,
@@ -96,7 +97,7 @@ fn guard_outlives_acquiring_runtime() {
     let mutex = Mutex::new(&owner.session, "a").unwrap();
     let guard = owner.run_elsewhere(TURNS, async move { mutex.lock().await }).unwrap().unwrap();
     assert_eq!((guard.is_valid(), owner.items().len()), (true, 1));
-    // Outside of any runtime.
+    // The guard is dropped outside any runtime.
     drop(guard);
     assert_eq!(owner.items(), []);
 }

@@ -1,4 +1,4 @@
-//! `LogContract` is quiet on every order of events that a correct log can give one member.
+//! `LogContract` reports nothing for any order of events that a correct log can give one member.
 //!
 //! A correct log has one committed history. Its entries, snapshots and roles may reach the member through separate
 //! queues, so a role can be early or late by any amount. Only a proposal must follow the role under which it was made.
@@ -122,7 +122,7 @@ fn correct_log_is_accepted() {
 fn resumed_term_is_reported() {
     assert_refuted(100, "rule `new-term`:", |(terms, order): &Choices| {
         let mut history = History::new(terms);
-        // An earlier process has made them.
+        // An earlier process made the proposals.
         history.roles.iter_mut().for_each(|(_, proposals)| proposals.clear());
         history.deliver(order)
     });

@@ -140,7 +140,7 @@ fn dues(pile: &Pile, revoke_rate: NonZeroU32) -> Dues {
     lessor.leases(LeaseOrder::Expiry, None, usize::MAX).into_iter().map(due).collect()
 }
 
-// Broken smoothing; the first function is the common starting point
+// Broken smoothing; each function starts from the unsmoothed deadlines of the first
 
 fn as_they_pile_up(pile: &Pile) -> Dues {
     dues(pile, NonZeroU32::MAX)

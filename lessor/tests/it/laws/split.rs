@@ -178,7 +178,7 @@ fn installed_one_entry_ahead(log: &[Entry], state: &StateAt, store: MemoryBacken
     installed(log, &state, store)
 }
 
-/// Its store keeps rows that the snapshot lacks.
+/// Installs the snapshot without a reset, so the store keeps rows that the snapshot lacks.
 fn installed_over_the_old(log: &[Entry], state: &StateAt, _: MemoryBackend) -> Life {
     let mut life = half_as_far(log);
     life.install(state);

@@ -86,7 +86,7 @@ fn same_as_memory(stored: fn(Transaction) -> Transaction, commits: &Commits) -> 
     )
 }
 
-/// Most transactions follow the previous one and have the right digest.
+/// Adjusts a random transaction, so that it usually follows the previous one and has the right digest.
 fn follow(memory: &MemoryBackend, transaction: Transaction) -> Transaction {
     let mut memory = memory.clone();
     let stands_at = memory.load().expect("memory can be read").applied;

@@ -130,7 +130,7 @@ impl Arbitrary for Look {
     }
 }
 
-/// The interval equals that time, so that a checkpoint is due then.
+/// Checks that a checkpoint covers the remaining time. The checkpoint interval is `at`, so that one is due then.
 fn noted(note: fn(Checkpoint) -> Checkpoint, &Look { ttl, at }: &Look) -> Outcome {
     let config = Config::default().with_checkpoint_interval(at);
     let mut lessor = Lessor::new(&config);

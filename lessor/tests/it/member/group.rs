@@ -44,7 +44,7 @@ pub(crate) struct Settings {
 struct Peer {
     clock: u64,
     max_clock: u64,
-    /// The latest term in which it has stepped down.
+    /// The latest term in which this member has stepped down.
     resigned: Term,
 }
 
@@ -280,7 +280,7 @@ fn pass() -> impl Strategy<Value = Pass> {
     ]
 }
 
-/// Before a timeout.
+/// How the clock moves before a timeout action.
 fn due() -> impl Strategy<Value = Pass> {
     prop_oneof![
         10 => Just(Pass::ToNext),

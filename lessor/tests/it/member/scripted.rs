@@ -114,7 +114,7 @@ fn promotion_awaits_barrier() {
     assert!(host.member.is_primary());
 }
 
-/// A checkpoint from the first leadership could otherwise commit after a renew of the second.
+/// A checkpoint from the first leadership could otherwise commit after a renew in the second.
 #[test]
 fn abandoned_term_is_not_resumed() {
     let mut host = Host::primary();
@@ -447,7 +447,7 @@ fn revoke_awaits_in_flight_grant() {
     host.confirm();
     let [nothing] = &host.proposals()[..] else { panic!("no revoke") };
     assert_eq!(nothing.command, Command::Checkpoint { checkpoints: Vec::new() });
-    // The log has lost the other two, so the lease is revoked at the next retry.
+    // If the log loses the other two proposals, the lease is revoked at the next retry.
     let mut lost = host.member.clone();
     lost.handle_committed(host.now, vec![entry(2, 1, Some(nothing.clone()))]);
     let mut other = Host { member: lost, unseen: Vec::new(), ..Host::new() };
@@ -456,7 +456,7 @@ fn revoke_awaits_in_flight_grant() {
     other.sleep(3);
     other.confirm();
     assert_eq!(other.proposals()[0].command, Command::Revoke { id: id(7) });
-    // The proposals commit.
+    // If the proposals commit instead, the new lease is not revoked.
     host.commit(vec![entry(2, 1, Some(revoke.clone())), entry(3, 1, Some(second.clone()))]);
     host.sleep(3);
     host.confirm();
@@ -714,7 +714,7 @@ impl Host {
         self.member.handle_confirmed(self.now, confirmation, Some(self.member.applied()));
     }
 
-    /// Commits complete immediately.
+    /// Drains the member's outputs. Commits complete immediately.
     fn outputs(&mut self) -> Vec<Output> {
         let mut outputs = Vec::new();
         while let Some(output) = self.member.poll_output() {

@@ -50,7 +50,7 @@ struct Store {
     disk: Arc<Mutex<Content>>,
     cache: Content,
     replies: Vec<(LogIndex, Vec<u8>)>,
-    /// The store is locked while one has a clone.
+    /// The store is locked while an open `Store` holds a clone of this `Arc`.
     lock: Option<Arc<()>>,
     free_lock: std::sync::Weak<()>,
 }
@@ -253,7 +253,7 @@ fn correct_stores_pass() {
     BackendSuite::new(|| RedbBackend::open(directory.path().join("leases.redb"))).run(0).unwrap();
 }
 
-/// Its callers have locked their store in other ways, or not at all in the test.
+/// Callers of `backend_suite` may lock their store in other ways, or not at all in their test.
 #[test]
 fn released_function_never_opens_twice() {
     let commands = [Values.put("key", "value", None)];

@@ -350,7 +350,7 @@ fn unclean_shutdown_loses_no_commit() {
     for n in 1..20 {
         backend.commit(model.step([put(n, 10, None), put_item(&format!("item {n}"), n)])).unwrap();
     }
-    // What a killed process leaves; the backend is dropped only afterwards.
+    // These bytes are what a killed process would leave, since the backend is dropped only afterwards.
     let bytes = fs::read(&store.path).unwrap();
     drop(backend);
     fs::write(&store.path, &bytes).unwrap();
@@ -606,7 +606,7 @@ fn host_tables_share_file() {
     assert_eq!(held(&mut backend), model.stored());
 }
 
-/// As with a log in the same file.
+/// This is the case of a host that keeps its log in the same file.
 #[test]
 fn host_transaction_syncs_deferred_commits() {
     let disk = Disk::default();
@@ -775,9 +775,9 @@ impl Store {
         refused.to_string()
     }
 
-    /// Asserts that these bytes are rejected and untouched, or load as expected. Returns which.
+    /// Asserts that these bytes are rejected and untouched, or load as expected. Returns whether they were rejected.
     fn either_refused_or(&self, bytes: &[u8], stored: &Stored, what: &str) -> bool {
-        // In place, because creating a file would dominate the test's time.
+        // The file is overwritten in place, because creating one would dominate the test's time.
         let file = OpenOptions::new().write(true).create(true).truncate(false).open(&self.path);
         let file = file.unwrap();
         file.write_all_at(bytes, 0).unwrap();

@@ -1,4 +1,4 @@
-//! The stores that releases wrote (format 1) open whole. Never regenerate the fixtures.
+//! The stores that releases wrote (format 1) open with their whole content. Never regenerate the fixtures.
 
 use std::fs::File;
 use std::sync::mpsc;

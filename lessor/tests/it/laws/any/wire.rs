@@ -63,7 +63,7 @@ impl Draw for MemberId {
     }
 }
 
-/// It may be inconsistent.
+/// The generated snapshot may be inconsistent.
 impl Draw for Snapshot {
     fn draw(g: &mut Gen) -> Self {
         Self { leases: few(g), items: few(g) }
