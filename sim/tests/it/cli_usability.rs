@@ -35,7 +35,7 @@ fn printed(output: Output) -> (i32, String, String) {
     (code, text(output.stdout), text(output.stderr))
 }
 
-/// With a standard output that is a full disk.
+/// Runs the simulator with its standard output on a full disk.
 fn sim_on_a_full_disk(arguments: &[&str]) -> (i32, String) {
     let full = File::create("/dev/full").expect("there is such a device");
     let mut command = command(arguments);
@@ -61,7 +61,7 @@ fn file(name: &str, text: &str) -> (TempDir, String) {
     (directory, path)
 }
 
-/// Fails with code 1.
+/// A scenario that fails with exit code 1.
 const FAILING: &str =
     "schema = 1\nduration = \"9s\"\n[[expect]]\nat = \"5s\"\nprimary = \"none\"\n";
 
@@ -94,7 +94,7 @@ fn progress_is_shown_immediately() {
 
 // Verdicts
 
-/// A seed with a fault that has no effect. Which ones do changes with the generator.
+/// Returns a seed with a fault that has no effect. Which seeds have one changes with the generator.
 fn seed_with_miss() -> String {
     let has_miss = |seed: &String| {
         let report = json(&sim(&["replay", seed, "--json", "-"]).1);

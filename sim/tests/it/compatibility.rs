@@ -59,7 +59,7 @@ fn seeds_are_saved_whole() {
 
 #[test]
 fn campaign_merges() {
-    // The second has a liveness failure.
+    // The campaign of 0.1.1 has a liveness failure.
     for (release, exit_code) in [(V0_1_0, 0), (V0_1_1, 3), (V0_1_2, 0), (V0_1_3, 0)] {
         let merged = release.run(&["merge", "campaign.json", "--json", "-"], exit_code);
         assert_includes(&parse(&merged), &parse(&release.text("campaign.json")), "campaign");
@@ -180,7 +180,7 @@ impl Release {
         self.run(arguments, 0)
     }
 
-    /// Runs the current simulator among the fixtures.
+    /// Runs the current simulator in this release's fixture directory.
     fn run(self, arguments: &[&str], exit_code: i32) -> String {
         let mut command = Command::new(env!("CARGO_BIN_EXE_lessor-sim"));
         let output = command.current_dir(self.fixture("")).args(arguments).output().unwrap();
@@ -220,7 +220,7 @@ fn to_current_schema(scenario: &mut Value) -> Value {
         if ["client", "load", "recipe", "recipes", "tune"].contains(&name) {
             fields.remove("member");
         }
-        // They are the defaults.
+        // Drop the fields that have their default value.
         fields.retain(|key, value| {
             *value != false || !["datagrams", "dry_run", "linger"].contains(&&**key)
         });

@@ -11,7 +11,7 @@ use lessor_sim::judge::{Check, Checker, Event, Fact, Kind, PropertyDef, Scene};
 use lessor_sim::record::report::Verdict;
 use lessor_sim::scenario::Scenario;
 
-/// At most this many leases exist; `None` does not apply.
+/// Checks that at most this many leases exist. With `None` the checker does not apply.
 struct Quota(Option<usize>);
 
 impl Checker for Quota {

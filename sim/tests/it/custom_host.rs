@@ -22,7 +22,7 @@ use tokio::sync::{mpsc, oneshot};
 
 type Reply = oneshot::Sender<Result<Response, RequestError>>;
 
-/// A port: no lessor, no member, no store.
+/// A port of the engine, with its own lease table and no lessor, member or store.
 struct Port {
     /// Responds to a revoke before it is committed.
     hasty: bool,
@@ -145,7 +145,7 @@ impl Table {
                     None => Err(RequestError::Refused(Error::LeaseNotFound)),
                 });
             }
-            // The proposal is dropped, so its outcome is unknown.
+            // Other requests get no response, so their outcome is unknown.
             _ => {}
         }
     }

@@ -40,7 +40,7 @@ fn canary_wrong_read_before_restart() {
     assert!(violation.what.contains("read back"), "{violation}");
 }
 
-/// A campaign of thousands of seeds would run out of memory.
+/// With a leak, a campaign of thousands of seeds would run out of memory.
 #[test]
 fn run_leaks_nothing() {
     let count = Arc::new(());

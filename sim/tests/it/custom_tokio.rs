@@ -13,7 +13,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::sleep;
 
-/// Beside its engine, member 1 counts its lives in two files, and fsyncs only one. It sends the counts to member 2.
+/// Beside its engine, member 1 counts its starts in two files, and fsyncs only one. It sends the counts to member 2.
 #[derive(Clone, Default)]
 struct Counter(Arc<Mutex<Vec<[u8; 2]>>>);
 
@@ -55,7 +55,7 @@ fn count(seat: &Seat, name: &str, syncs: bool) -> std::io::Result<u8> {
     Ok(lives.try_into().unwrap())
 }
 
-/// The second life begins while the clock stands still.
+/// The member's first restart happens while its clock stands still.
 #[test]
 fn host_has_tasks_sockets_and_files() {
     let text = "schema = 2\nmembers = 3\nduration = '20s'\nhost = 'own'\n\

@@ -130,7 +130,7 @@ fn validate(lines: &[Value]) -> Option<String> {
         }
     }
     let last = events.last()?;
-    // Newer ones may still be in flight.
+    // More recent calls and messages may still be in flight.
     let due = |event: &Value| event["until"].as_u64().or(event["t"].as_u64())?.checked_add(SETTLED);
     if let Some(event) = open.values().find(|event| due(event) < last["t"].as_u64()) {
         return Some(format!("it never ends: {event}"));
@@ -302,7 +302,7 @@ fn with_lies_until(duration: &str, until: Option<Duration>) -> Report {
     Testbed::new().host("liar", Liar).replay_with(&scenario, &options)
 }
 
-/// It is reported at the end of the run, if no other violation was found.
+/// The deviation is reported at the end of the run, if no other violation was found.
 #[test]
 fn deviation_is_reported_in_place() {
     let report = with_lies("8s");

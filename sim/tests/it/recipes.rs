@@ -19,7 +19,7 @@ fn scenario(head: &str, steps: &[(&str, &str)]) -> Scenario {
     Scenario::parse("recipes.toml", &text).unwrap_or_else(|error| panic!("{error}"))
 }
 
-/// Each entry lists the parts of one line, and the lines come in this order.
+/// Asserts that the trace has these lines in this order. Each entry lists the parts of one line.
 #[track_caller]
 fn assert_shows(report: &Report, expected: &[&[&str]]) {
     assert_eq!(report.verdict(), Verdict::Clean, "{:?}", report.violations);
@@ -112,7 +112,7 @@ fn raft_messages_are_decoded_without_changing_the_hash() {
     let lock = |client| format!("fault = 'recipe', op = 'lock', client = 'app-{client}'");
     let locks = [1, 2, 3].map(lock);
     for (transport, fault) in [
-        // So slow that frames arrive in parts.
+        // The throttle is so slow that frames arrive in parts.
         ("streams", "fault = 'throttle', bytes_per_second = 1500"),
         ("datagrams", "fault = 'tune', max_log_bytes = 1000000, keep = 100, datagrams = true"),
     ] {

@@ -126,7 +126,7 @@ fn diverges(report: &Report) -> bool {
     report.violations.iter().any(|violation| violation.property == Property::S12)
 }
 
-/// From the start or from any later file, which may begin in the middle of an operation.
+/// A replay may start at the first file or at any later one, which may begin in the middle of an operation.
 #[test]
 fn recordings_replay_identically() {
     let mut outputs = 0;
@@ -234,7 +234,7 @@ fn rewritten(
     [Writer::HEADER, &block(&mut writer)].concat()
 }
 
-/// The member received another TTL than the recording has.
+/// The member received a different TTL from the one in the recording.
 #[test]
 fn canary_diverging_output() {
     let mut files = sample_recording();

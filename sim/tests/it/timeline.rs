@@ -122,7 +122,7 @@ fn timeline_passes_browser_self_test() {
             assert!(result.ends_with("SELFTEST PASSED"), "{name} {size} {link}: {result}");
         }
     }
-    // `.ci/run` prints it.
+    // `.ci/run` prints this report.
     let report = Path::new(env!("CARGO_TARGET_TMPDIR")).join("picture.txt");
     fs::write(report, tried_all).expect("the directory is writable");
 }

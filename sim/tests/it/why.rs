@@ -27,7 +27,7 @@ fn deciding_moment_is_deterministic() {
     let (before, after) = steepest(&moments).expect("a deciding moment");
     let restart = Duration::from_secs(4);
     assert!(before.at < restart && after.at == restart, "{before:?} {after:?}");
-    // Continuations that fork earlier may also restart it, under other seeds.
+    // Continuations that fork earlier may also restart the member, under other seeds.
     assert!(before.share() < 50 && after.share() == 100, "{before:?} {after:?}");
     assert_eq!(moments, look());
 }

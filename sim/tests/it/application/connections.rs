@@ -1,4 +1,4 @@
-//! The faults of TCP, as clients meet them.
+//! TCP faults, as clients see them.
 
 use std::time::Duration;
 

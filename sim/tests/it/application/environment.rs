@@ -1,4 +1,5 @@
-//! What a client gets besides its handle, under one fault at a time.
+//! A client's environment besides its handle (stop requests, calls, clock, storage, streams), under one fault at a
+//! time.
 
 use std::convert::Infallible;
 use std::io::ErrorKind;
@@ -182,7 +183,7 @@ fn hyper_over_streams() {
             let (mut sender, connection) =
                 hyper::client::conn::http2::handshake(TokioExecutor::new(), stream).await?;
             tokio::spawn(connection);
-            // More than the buffers of a stream hold.
+            // The body is larger than a stream's buffers.
             let body = "0123456789".repeat(30_000);
             loop {
                 let request = Request::post("http://server/").body(body.clone())?;
@@ -203,7 +204,7 @@ fn hyper_over_streams() {
         .run();
 }
 
-/// A saved scenario runs twice. Its tasks then have other IDs, by which tokio orders its shutdown.
+/// A saved scenario runs twice. In the second run its tasks have different IDs, by which tokio orders its shutdown.
 #[test]
 fn kill_closes_streams_deterministically() {
     let simulation = Simulation::new(Vec::new)
@@ -220,7 +221,7 @@ fn kill_closes_streams_deterministically() {
             }
         })
         .client("client", async |client| {
-            // Takes IDs as a runtime on another thread would.
+            // Consumes task IDs, as a runtime on another thread would.
             static RUNS: AtomicUsize = AtomicUsize::new(0);
             (0..RUNS.fetch_add(1, Ordering::Relaxed))
                 .for_each(|_| drop(tokio::task::LocalSet::new().spawn_local(async {})));

@@ -79,7 +79,7 @@ fn exit_names_seed_and_client() {
     assert!(text.contains("a: last words") && text.contains("LESSOR_SIM_SEEDS=0..1"), "{text}");
 }
 
-/// It crashes a second after each of its first two starts.
+/// A client that crashes one second after each of its first two starts.
 async fn crash_twice(client: Client<u64>, crash: fn()) -> Result<(), ClientError> {
     let starts = client.state(|starts| {
         *starts += 1;
@@ -131,7 +131,7 @@ fn addresses_and_process_id_are_deterministic() {
     run(|it| it.process_per_seed().seeds(0..2), main).unwrap();
 }
 
-/// It waits instead of spinning, which the watchdog treats alike.
+/// The client blocks instead of spinning, which the watchdog treats the same way.
 #[test]
 fn hang_names_seed_and_client() {
     let main = async |_| {

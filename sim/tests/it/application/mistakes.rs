@@ -19,7 +19,8 @@ use super::SECOND;
 
 pub(super) const TTL: Duration = Duration::from_secs(5);
 
-/// `program` takes whether it has the mistake. The report must contain `cause`.
+/// Asserts that the seeds find the mistake, and that the fix passes. `program` is passed whether to make the mistake.
+/// The report must contain `cause`.
 #[track_caller]
 pub(super) fn assert_found<S: Debug + Send + 'static>(
     cause: &str,
@@ -31,7 +32,7 @@ pub(super) fn assert_found<S: Debug + Send + 'static>(
     println!("{text}");
     assert!((1..=5).any(|count| text.contains(&format!("faults:   {count}\n"))), "{text}");
     assert!(failure.invariant().is_some() && text.contains(cause), "{text}");
-    // It replays the saved failure first.
+    // This run replays the saved failure first.
     program(false).seeds(0..8).regressions(directory.path()).run();
 }
 
@@ -180,7 +181,7 @@ fn resynchronisation_keeps_dead_routes() {
     });
 }
 
-/// The allocator recovers its counter from the backup, and restores the backup's if that restarts.
+/// The allocator recovers its counter from the backup, and restores the backup's counter if the backup restarts.
 #[test]
 fn both_copies_in_memory() {
     assert_found("killed", |mistake| {

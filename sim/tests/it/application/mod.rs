@@ -24,7 +24,7 @@ mod sockets;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// A lock from the bare calls, with `keep_alive`.
+/// Clients that write to a ledger under a lock built from `grant`, `keep_alive` and `claim`.
 fn ledger(directory: &Path, is_fenced: bool) -> Simulation<Vec<LogIndex>> {
     Simulation::new(Vec::new)
         .clients(["a", "</script> 'b'"], async move |client| {
@@ -99,7 +99,8 @@ fn failure_is_shrunk_saved_and_replayed() {
     ledger(directory.path(), true).run();
 }
 
-/// Only writes raise the fence, so a stale one must land between the successor's read and its first write.
+/// Only writes raise the fence, so the simulator must deliver a stale write between the successor's read and its first
+/// write.
 #[test]
 fn stale_write_hits_successor() {
     let directory = tempfile::tempdir().unwrap();

@@ -128,7 +128,7 @@ fn destructors_of_a_killed_process_have_no_effect() {
 #[test]
 fn panic_in_a_task_fails() {
     let text = failure_of(async |_| {
-        // Whichever of them is dropped first wakes two others.
+        // Whichever of these tasks is dropped first wakes the other two.
         let [a, b, c] = [(); 3].map(|()| mpsc::channel::<()>(1));
         let [d, e, f] = [(); 3].map(|()| mpsc::channel::<()>(1));
         for (senders, mut one, mut other) in
@@ -288,7 +288,7 @@ fn rand_0_8_is_seeded() {
             Simulation::new(|| 0).on_raft().client("a", main).invariant("zero", |it| *it == 0);
         let failure =
             simulation.seeds(seed..seed + 1).regressions(directory.path()).try_run().unwrap_err();
-        // Each failure runs twice, and would be reported as nondeterministic.
+        // Each failure runs twice, so an unseeded generator would be reported as nondeterminism instead.
         assert_eq!(failure.invariant(), Some("zero"), "{failure}");
     };
     (0..2).for_each(draw);

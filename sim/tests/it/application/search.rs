@@ -1,4 +1,4 @@
-//! What the seeds of a test aim at, and how the test steers them.
+//! Which faults a test's seeds inject, and how the test steers the search.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};

@@ -31,7 +31,7 @@ async fn echo<S>(_: Client<S>) -> Result<(), ClientError> {
 #[test]
 fn echo_survives_faults() {
     let caller = async |client: Client<BTreeMap<String, Duration>>| loop {
-        // More than the buffers of a socket hold.
+        // The payload is larger than a socket's buffers.
         let sent = Vec::from_iter((0..300_000).map(|it: u32| it.to_le_bytes()[1]));
         let exchange = async {
             let mut stream = TcpStream::connect("Server:80").await?;
@@ -184,7 +184,7 @@ fn call_to_another_client_needs_a_timeout() {
     run(2 * SECOND).unwrap();
 }
 
-/// It runs itself in a process with few descriptors.
+/// The test reruns itself in a process with a low limit on file descriptors.
 #[test]
 fn many_seeds_share_few_descriptors() {
     const NAME: &str = "application::sockets::many_seeds_share_few_descriptors";
@@ -256,7 +256,7 @@ fn tls_to_a_member_names_the_remedy() {
     assert!(text.contains("client \"a\" starts TLS") && text.contains("Turn TLS off"), "{text}");
 }
 
-/// That client reads the boot clock through rustix, which by default bypasses libc.
+/// The client of `lessor_raft::connect` reads the boot clock through rustix, which by default bypasses libc.
 #[test]
 fn own_connect_reads_no_real_clock() {
     let main = async |client: Client<Option<Duration>>| {

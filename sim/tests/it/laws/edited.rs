@@ -29,7 +29,7 @@ pub(super) struct Edited {
     edits: Vec<Edit>,
 }
 
-/// Positions wrap around.
+/// One edit of a file. Its positions wrap around.
 #[derive(Clone, Debug)]
 enum Edit {
     DeleteLine(usize),
