@@ -5,16 +5,16 @@ use std::{fmt, io};
 
 use redb::StorageBackend;
 
-/// A file that tells written bytes from fsynced ones, and can fail. Clones share it.
+/// An in-memory file that distinguishes written bytes from fsynced ones, and can fail. Clones share the file.
 #[derive(Clone, Default)]
 pub struct Disk(Arc<Mutex<State>>);
 
 /// What fails on a [`Disk`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fault {
-    /// Writes and changes of the length.
+    /// Writes and length changes fail.
     Full,
-    /// Fsyncs. The writes stay in the page cache.
+    /// Fsyncs fail. The writes stay in the page cache.
     FailedFsync,
 }
 
@@ -26,7 +26,7 @@ struct State {
 }
 
 impl Disk {
-    /// What a process would read.
+    /// Returns the bytes that a process would read, including those that are not fsynced.
     pub fn bytes(&self) -> Vec<u8> {
         self.state().written.clone()
     }

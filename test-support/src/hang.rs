@@ -10,12 +10,12 @@ use std::process::{Command, exit};
 use std::time::Duration;
 use std::{env, fs, io, thread};
 
-/// Each test has a thread. It hangs if the thread exceeds one of these.
+/// Each test has a thread. A test hangs if its thread exceeds one of these limits.
 #[derive(Clone, Copy)]
 struct Limits {
-    /// Its CPU time: a loop.
+    /// The thread's CPU time. Exceeding it indicates an endless loop.
     cpu: Duration,
-    /// How long no thread of this process or of its children was runnable: a deadlock.
+    /// The time for which no thread of this process or of its children was runnable. Exceeding it indicates a deadlock.
     idle: Duration,
 }
 
@@ -62,7 +62,7 @@ fn watch(limits: Limits) {
 
 struct Watchdog {
     limits: Limits,
-    /// For how long everything was idle, during the life of each thread.
+    /// For each thread ID, how long all threads were idle during that thread's life.
     idle: BTreeMap<u32, Duration>,
 }
 
@@ -97,9 +97,9 @@ struct Task {
     directory: PathBuf,
     id: u32,
     parent: u32,
-    /// Its first 15 bytes.
+    /// The first 15 bytes of the task's name.
     name: String,
-    /// It runs, or waits for a processor or a disk.
+    /// Whether the task is running, or waiting for a processor or a disk.
     is_busy: bool,
     cpu: Duration,
 }

@@ -1,4 +1,4 @@
-//! Lets tests in real time hold on a slow machine.
+//! Helpers that keep real-time tests reliable on a slow machine.
 //!
 //! A test waits for a condition, and repeats a call that may time out. Only a promise that is itself about time, such
 //! as "no keep-alive is lost", goes through [`assert_timely`]. The simulator checks those exactly.
@@ -31,8 +31,8 @@ pub async fn eventually<T>(what: &str, attempt: impl AsyncFn() -> Option<T>) -> 
     within(what, retry).await
 }
 
-/// Asserts a promise that needs a processor and a disk. If it is broken while the machine is measurably overloaded, it
-/// prints that and passes, unless `STRICT_TIMING` is set.
+/// Asserts a timing promise, which depends on a responsive processor and disk. If it is broken while the machine is
+/// measurably overloaded, this prints a note and passes, unless `STRICT_TIMING` is set.
 #[track_caller]
 pub fn assert_timely(holds: bool, message: impl Display) {
     if holds {
@@ -53,7 +53,7 @@ fn overload() -> Option<String> {
     (share < 0.5).then(|| format!("a thread gets {:.0} % of a processor", share * 100.0))
 }
 
-/// Reads the clock for a moment. It jumps whenever this thread was preempted.
+/// Measures this thread's share of a processor by polling the clock, which jumps whenever the thread was preempted.
 fn processor_share() -> f64 {
     let start = Instant::now();
     let mut last = start;
@@ -67,10 +67,10 @@ fn processor_share() -> f64 {
     running.div_duration_f64(last - start)
 }
 
-/// When it ended, and how long it was.
+/// When the last stall ended, and how long it lasted.
 static LAST_STALL: Mutex<Option<(Instant, Duration)>> = Mutex::new(None);
 
-/// A stall is a timer and an fsync that together are late by half an election timeout.
+/// Records stalls forever. A stall is when a timer and an fsync together are late by half an election timeout.
 fn record_stalls() {
     const INTERVAL: Duration = Duration::from_millis(200);
     let mut file = tempfile::tempfile().unwrap();
