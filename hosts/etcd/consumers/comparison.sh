@@ -11,11 +11,13 @@ step_responses() {
     compare responses "$(url 1)" "$(url 4)" "${REQUESTS:-100000}" "${SEED:-0}"
 }
 
-# Each sample has a new cluster, and the two servers alternate. ROWS and SERVERS choose others, such as `ROWS=put:1`.
+# Each sample has a new cluster, and the two servers alternate. ROWS and SERVERS choose others, such as `ROWS=put:1` or
+# `SERVERS='lessor release'`.
 step_bench() {
     local row server rows servers
     read -ra rows <<<"${ROWS:-$(echo {grant,put,read,keep-alive}:{1,256} watch:{1,1000} lock:6 failover:1)}"
     read -ra servers <<<"${SERVERS:-lessor etcd}"
+    [[ ${servers[*]} != *release* ]] || install_release
     for _ in $(seq "${ROUNDS:-5}"); do
         for row in "${rows[@]}"; do
             for server in "${servers[@]}"; do
