@@ -130,9 +130,8 @@ impl Checksummed {
 
 impl SnapshotHeader {
     pub(crate) fn metadata(&self) -> SnapshotMetadata {
-        let mut metadata = SnapshotMetadata::default();
-        metadata.index = self.index;
-        metadata.term = self.term;
+        let mut metadata =
+            SnapshotMetadata { index: self.index, term: self.term, ..Default::default() };
         metadata.set_conf_state(ConfState::from((self.voters.clone(), self.learners.clone())));
         metadata
     }

@@ -88,7 +88,7 @@ pub fn why(
             let mut failed = count(1..=FIRST);
             if failed > 0 && failed < FIRST {
                 futures = FUTURES;
-                failed = failed + count(FIRST + 1..=FUTURES);
+                failed += count(FIRST + 1..=FUTURES);
             }
             done();
             // Cancelled futures would count as passing.

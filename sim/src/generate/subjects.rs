@@ -193,7 +193,7 @@ impl Focus<'_> {
         let ttl = self.draw.span_ms(300, 1_000);
         let over = self.until * 3 / 4;
         let herd = self.herd(15, ttl, None);
-        herd.leases = herd.leases + 10;
+        herd.leases += 10;
         herd.over = over;
         if self.draw.chance(60) {
             // Another timer fires while expiry is held back.
@@ -222,7 +222,7 @@ impl Focus<'_> {
         self.scenario.config.all.revoke_rate = rate(self.draw.pick(&[1, 3, 7]));
         let ttl = self.draw.span_ms(500, 1_000);
         let herd = self.herd(10, ttl, None);
-        herd.leases = herd.leases + 10;
+        herd.leases += 10;
         herd.start = ttl;
         let at = 2 * ttl + herd.over;
         let span = Span(self.draw.span_ms(4_000, 7_000));

@@ -21,8 +21,8 @@ impl fmt::Display for Span {
                 let decimals = format!("{rest:03}");
                 write!(f, "{secs}.{}s", decimals.trim_end_matches('0'))
             }
-            (1.., 0) if secs % 86_400 == 0 => write!(f, "{}d", secs / 86_400),
-            (1.., 0) if secs % 3_600 == 0 => write!(f, "{}h", secs / 3_600),
+            (1.., 0) if secs.is_multiple_of(86_400) => write!(f, "{}d", secs / 86_400),
+            (1.., 0) if secs.is_multiple_of(3_600) => write!(f, "{}h", secs / 3_600),
             (_, 0) => write!(f, "{secs}s"),
         }
     }

@@ -177,7 +177,7 @@ pub(crate) fn read(
         let data = record.iter().flatten().flat_map(|(_, data)| *data);
         records.push(data.take(head.len as usize).copied().collect());
         rest = later;
-        end = end + sectors_for(head.len);
+        end += sectors_for(head.len);
     }
     mismatch.map_or(Ok(()), Err)?;
     // An acknowledged record would fill the next block, so one older sector there proves that none follows.

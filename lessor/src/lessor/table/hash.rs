@@ -100,8 +100,8 @@ mod tests {
         for id in ids {
             let mut at = usize::try_from(hash.of_id(LeaseId::new(*id).unwrap())).unwrap();
             while core::mem::replace(&mut taken[at % BUCKETS], true) {
-                at = at + 1;
-                steps = steps + 1;
+                at += 1;
+                steps += 1;
             }
             steps += 1;
         }

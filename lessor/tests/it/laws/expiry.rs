@@ -160,7 +160,7 @@ fn second_by_second(pile: &Pile) -> Dues {
             many = 0;
         }
         if many == most {
-            second = second + 1;
+            second += 1;
             many = 0;
         }
         many += 1;

@@ -1,4 +1,4 @@
-//! What is checked. docs/internals/etcd.md describes each property.
+//! What is checked. docs/reference/properties.md describes each property.
 
 use std::fmt;
 

@@ -183,7 +183,7 @@ impl KeySpace {
         if result.is_ok() && growth > 0 {
             self.refused_at = None;
             if !self.has_room(growth, quota) {
-                self.refusals = self.refusals + 1;
+                self.refusals += 1;
                 self.refused_at = Some(before);
                 result = Err(Error::NoSpace);
             }
