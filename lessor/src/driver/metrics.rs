@@ -1,4 +1,4 @@
-//! The engine's metrics, exported through the `metrics` facade. `docs/use/embedding.md` lists them with etcd's names.
+//! The engine's metrics, exported through the `metrics` facade. docs/operate/monitoring.md lists them.
 
 use metrics::{
     Counter, Gauge, Histogram, Unit, counter, describe_counter, describe_gauge, describe_histogram,
