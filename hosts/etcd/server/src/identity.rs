@@ -94,6 +94,22 @@ pub(crate) async fn check_token(config: &Config, roster: &Roster) -> Result<(), 
     if 2 * refusals.len() > addresses.len() { Err(wrong_token(refusals[0])) } else { Ok(()) }
 }
 
+/// Fails if the cluster at the peers' addresses has retired this founder's ID. An emptied member takes that ID if no peer
+/// responds at its start. Raft cannot tell it so once all other founders have been replaced too.
+pub(crate) async fn check_not_retired(config: &Config) -> Result<(), Failure> {
+    let id = config.raft.member;
+    if !newest(&ask_others(config).await).is_some_and(|roster| roster.retired.contains(&id)) {
+        return Ok(());
+    }
+    Err(format!(
+        "member {:?} has an empty store with the ID {id}, which its cluster has retired; delete {}, and replace the member \
+        (docs/operate/recovery.md#replace-a-member)",
+        config.own.name,
+        config.directory().display()
+    )
+    .into())
+}
+
 /// Finds the ID for this member, whose data directory is empty, by asking its peers.
 async fn discover(config: &mut Config) -> Result<MemberId, Failure> {
     let raft = &config.raft;

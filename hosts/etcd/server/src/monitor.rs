@@ -19,19 +19,21 @@ use crate::{Failure, identity};
 /// How often the status is read while there is no leader. With a leader, it is read at each change of the role, and at
 /// each probe interval.
 const STATUS_INTERVAL: Duration = Duration::from_millis(50);
-const TOKEN_INTERVAL: Duration = Duration::from_secs(2);
+const IDENTITY_INTERVAL: Duration = Duration::from_secs(2);
+/// A new cluster gets this long for its first election, before a founder asks whether an old one runs in its place.
+const BOOTSTRAP_GRACE: Duration = Duration::from_secs(10);
 /// The timeout of a health probe, which outlasts an election. This constant and the next two count election timeouts.
 const PROBE_TIMEOUT: u32 = 4;
 const UNHEALTHY_WITHOUT_LEADER: f64 = 1.5;
 /// As in etcd, streams that require a leader end after this long without one.
 const LEADER_GRACE: u32 = 3;
 
-/// Returns when the engine has ended, and with an error if this member was removed or has the wrong token.
+/// Returns when the engine has ended, and with an error if this member was removed, or has the wrong token or ID.
 pub(crate) async fn run(service: &Service, engine: &Engine) -> Result<(), Failure> {
     tokio::select! {
         biased;
         ended = follow_status(service, engine) => ended,
-        failure = check_token(service, engine), if engine.has_data_dir() => Err(failure),
+        Err(failure) = check_identity(service, engine), if engine.has_data_dir() => Err(failure),
         never = probe(service, engine) => match never {},
         never = compact(service, engine) => match never {},
     }
@@ -64,16 +66,23 @@ async fn follow_status(service: &Service, engine: &Engine) -> Result<(), Failure
     Ok(())
 }
 
-async fn check_token(service: &Service, engine: &Engine) -> Failure {
+/// Finds out why a member that has never been healthy has no leader.
+async fn check_identity(service: &Service, engine: &Engine) -> Result<Infallible, Failure> {
+    let config = &service.config;
+    let mut waited = Duration::ZERO;
     loop {
-        sleep(TOKEN_INTERVAL).await;
-        // Once the cluster has accepted the token, a refusal can only come from another cluster.
+        sleep(IDENTITY_INTERVAL).await;
+        waited += IDENTITY_INTERVAL;
+        // Once the cluster has accepted this member, an objection can only come from another cluster.
         if !service.was_healthy()
             && let Ok(roster) = engine.group.roster().await
             && roster.leader.is_none()
-            && let Err(failure) = identity::check_token(&service.config, &roster).await
         {
-            return failure;
+            identity::check_token(config, &roster).await?;
+            let is_empty_founder = !config.raft.joins && roster.committed.0 <= 1;
+            if is_empty_founder && waited >= BOOTSTRAP_GRACE {
+                identity::check_not_retired(config).await?;
+            }
         }
     }
 }
