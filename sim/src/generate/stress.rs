@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use lessor::MemberId;
 use lessor::knobs::{self, Knob};
+use lessor::{Item, MemberId, Request};
+use lessor_raft::knobs::MAX_WAITING_BYTES;
 
 use super::draw::Draw;
 use super::step;
@@ -21,6 +22,7 @@ pub(crate) fn add_stress(scenario: &mut Script, host_knobs: &[Knob]) {
         for (name, value) in knobs::draw(all, || draw.bits()) {
             scenario.deployment.knobs.entry(name).or_insert(value);
         }
+        make_room_for_requests(scenario);
     }
     if is_raft && draw.chance(40) {
         scenario.deployment.keep = draw.pick(&[1, 1, 2, 4]);
@@ -47,6 +49,38 @@ pub(crate) fn add_stress(scenario: &mut Script, host_knobs: &[Knob]) {
     scenario.steps.sort_by_key(|step| step.at);
 }
 
+/// A leader drops the proposals beyond its limit on waiting bytes. That is right under overload, but the liveness
+/// properties assume none. So the limit stays above what the scenario's requests can add up to.
+fn make_room_for_requests(scenario: &mut Script) {
+    let bytes: usize = scenario.steps.iter().map(|step| proposed_bytes(&step.action)).sum();
+    // The factor covers the encoding, and the reserve that the leader keeps for small proposals.
+    let needed = 2 * bytes;
+    if let Some(limit) = scenario.deployment.knobs.get_mut(MAX_WAITING_BYTES.name) {
+        *limit = needed.clamp(*limit, MAX_WAITING_BYTES.default);
+    }
+}
+
+/// The size of the keys and the payload that a step proposes.
+fn proposed_bytes(action: &Instruction) -> usize {
+    let key_bytes = |items: &[Item]| items.iter().map(|item| item.key().len()).sum::<usize>();
+    match action {
+        Instruction::Request {
+            request:
+                Request::Attach { items, .. }
+                | Request::Detach { items, .. }
+                | Request::Claim { items, .. },
+            ..
+        } => key_bytes(items),
+        Instruction::Request { request: Request::Host(command), .. } => {
+            key_bytes(&command.items) + command.payload.len()
+        }
+        Instruction::Request { .. }
+        | Instruction::Fault(_)
+        | Instruction::Operation(_)
+        | Instruction::Inject(_) => 0,
+    }
+}
+
 /// Adds steps that reopen crash images taken at a member's next fsyncs. Many of these steps come when the member
 /// starts, because its first fsyncs are those of creation or recovery.
 fn reopen_at_fsyncs(draw: &mut Draw, scenario: &mut Script, until: Duration) {
@@ -69,5 +103,30 @@ fn reopen_at_fsyncs(draw: &mut Draw, scenario: &mut Script, until: Duration) {
         if at < until && draw.chance(60) {
             scenario.steps.push(step(at, reopen(draw.pick(&[3, 6])).at(member, None)));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use lessor::LeaseId;
+
+    use super::*;
+    use crate::generate::{for_cluster, to_leader};
+
+    #[test]
+    fn limit_on_waiting_bytes_exceeds_the_requests() {
+        let lowest_limit = |key_bytes| {
+            let items = vec![Item::from("k".repeat(key_bytes).as_str())];
+            let attach = to_leader(Request::Attach { id: LeaseId::new(1).unwrap(), items });
+            let limits = (0..200).filter_map(|seed| {
+                let steps = vec![step(Duration::ZERO, attach.clone())];
+                let mut scenario = Script { steps, ..for_cluster(seed).on_log(PartName::RAFT) };
+                add_stress(&mut scenario, &[]);
+                scenario.deployment.knobs.get(MAX_WAITING_BYTES.name).copied()
+            });
+            limits.min().unwrap()
+        };
+        assert_eq!(lowest_limit(300), MAX_WAITING_BYTES.least);
+        assert_eq!(lowest_limit(120_000), 240_000);
     }
 }
