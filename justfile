@@ -137,7 +137,7 @@ release *PARTS:
     .ci/release {{ PARTS }}
 
 # shows the API changes since the revision `since`, and checks that the crates can be published
-check-packages since="3c44aca": deny check-msrv
+release-check since: deny check-msrv (semver since)
     @cargo public-api --version >/dev/null 2>&1 || { \
         echo "cargo-public-api is missing; run: cargo install --locked cargo-public-api@0.52.0" >&2; \
         exit 1; \
