@@ -150,6 +150,7 @@ impl Search<'_> {
                 tally.seeds.iter().filter(differs).count() as u64;
         }
         for (fingerprint, outcomes) in tally.failures() {
+            self.expect_bug(outcomes[0].seed, &outcomes[0].findings.join("; "))?;
             let of_testbed =
                 |one: &&&Outcome| Verdict::of_word(&one.verdict) == Some(Verdict::Testbed);
             // A mutant may break what the simulator itself relies on.
@@ -193,6 +194,7 @@ impl Search<'_> {
             (Some(0), _) if output.contains(" 1 passed") => count,
             (Some(0), _) => return Err(format!("the test {} has not run", test.function)),
             (_, Some((seed, what))) => {
+                self.expect_bug(seed, &format!("{what} (in {})", test.function))?;
                 let (title, id) = violated_property(what).unwrap_or(("panic", "S15"));
                 let names_id =
                     self.bug.is_some_and(|bug| bug.head.breaks.iter().any(|it| it == id));
@@ -202,6 +204,14 @@ impl Search<'_> {
             (Some(_), None) => found.end_with("crash", count),
             (None, None) => found.end_with("hang", count),
         })
+    }
+
+    /// Ends the control run at a failing seed, before another batch overwrites its output.
+    fn expect_bug(&self, seed: u64, finding: &str) -> Result<(), String> {
+        match self.bug {
+            Some(_) => Ok(()),
+            None => Err(format!("seed {seed}: {finding}; see {}", self.kept.display())),
+        }
     }
 }
 
