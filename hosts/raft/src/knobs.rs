@@ -33,8 +33,8 @@ lessor::define_knobs! {
     REMEMBERED_REFUSALS = 16, least 1;
     /// Clients in their handshake. Beyond this the oldest is closed, so that silent connections keep no client out.
     CLIENT_HANDSHAKES = 128, least 2;
-    /// Frames that wait for a member's connection: more than the calls in flight, unless the member has stopped reading.
-    /// A client closes a connection that exceeds it.
+    /// Frames that wait for a member's connection, beyond those that a burst of calls explains. A client closes a
+    /// connection that exceeds it, because the member has stopped reading.
     UNSENT_FRAMES = 1 << 15, least 16;
     /// Replies and connection events that wait for a remote client to handle them.
     UNREAD_REPLIES = 1_024, least 1;

@@ -240,7 +240,8 @@ impl Client {
 
     fn flush(&mut self) {
         while let Some((link, frame)) = self.router.poll_frame() {
-            if self.writers[&link].frames.try_send(frame).is_err() {
+            let writer = self.writers.get_mut(&link).expect("the router uses only open links");
+            if !writer.send(frame, self.router.calls_in_flight(link)) {
                 self.writers.remove(&link);
                 self.router.handle_disconnected(link);
             }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use lessor::MemberId;
 use lessor::driver::{Rejection, RejectionKind};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use super::protocol::{self, Reply, View};
 use crate::knobs;
@@ -27,8 +27,21 @@ pub(super) enum Event {
 
 /// The sending side of a connection. Dropping it closes the connection.
 pub(super) struct Writer {
-    pub(super) frames: mpsc::Sender<Vec<u8>>,
+    frames: mpsc::Sender<Vec<u8>>,
+    /// The most calls that the connection has had in flight at once.
+    peak_calls: usize,
     _is_wanted: oneshot::Sender<()>,
+}
+
+impl Writer {
+    /// Queues a frame, while `calls` are in flight. Returns false if the member has stopped reading.
+    pub(super) fn send(&mut self, frame: Vec<u8>, calls: usize) -> bool {
+        self.peak_calls = self.peak_calls.max(calls);
+        let unsent = self.frames.max_capacity() - self.frames.capacity();
+        // A burst is no evidence against the member. Each call may queue its own frame, and one that cancels it.
+        unsent < 2 * self.peak_calls + knobs::UNSENT_FRAMES.get()
+            && self.frames.try_send(frame).is_ok()
+    }
 }
 
 pub(super) struct Link {
@@ -80,9 +93,11 @@ impl Link {
 
     async fn exchange(&self, connection: Connection, member: MemberId, view: View) -> io::Error {
         let Connection { mut reader, mut writer } = connection;
-        let (frames, mut queued) = mpsc::channel(knobs::UNSENT_FRAMES.get());
+        // `Writer::send` bounds the queue.
+        let (frames, mut queued) = mpsc::channel(Semaphore::MAX_PERMITS);
         let (_is_wanted, dropped) = oneshot::channel();
-        self.report(Event::Connected(member, view, Writer { frames, _is_wanted })).await;
+        let sender = Writer { frames, peak_calls: 0, _is_wanted };
+        self.report(Event::Connected(member, view, sender)).await;
         let recv_loop = async {
             loop {
                 let reply =
@@ -119,4 +134,24 @@ pub(super) fn cause(address: &str, error: &io::Error) -> Rejection {
     let rejection = error.get_ref().and_then(|inner| inner.downcast_ref());
     let kind = rejection.map_or(RejectionKind::Unavailable, Rejection::kind);
     Rejection::new(kind, format!("{address}: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// How many frames a connection queues while its member reads none.
+    fn queued_frames(calls: usize) -> usize {
+        let (frames, _unread) = mpsc::channel(Semaphore::MAX_PERMITS);
+        let mut writer = Writer { frames, peak_calls: 0, _is_wanted: oneshot::channel().0 };
+        assert!(writer.send(Vec::new(), calls));
+        // The calls have ended since, but their frames still wait.
+        (1..).find(|_| !writer.send(Vec::new(), 0)).unwrap()
+    }
+
+    #[test]
+    fn backlog_limit_excludes_a_burst_of_calls() {
+        assert_eq!(queued_frames(0), knobs::UNSENT_FRAMES.default);
+        assert_eq!(queued_frames(100), knobs::UNSENT_FRAMES.default + 200);
+    }
 }

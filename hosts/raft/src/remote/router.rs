@@ -95,6 +95,10 @@ impl Router {
         self.calls.len() - self.watches + taken.abs_diff(sent)
     }
 
+    pub(super) fn calls_in_flight(&self, link: usize) -> usize {
+        self.links.get(&link).map_or(0, |link| link.load.calls())
+    }
+
     pub(super) fn is_connected(&self) -> bool {
         self.target.is_some()
     }
