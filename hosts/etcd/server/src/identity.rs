@@ -94,16 +94,19 @@ pub(crate) async fn check_token(config: &Config, roster: &Roster) -> Result<(), 
     if 2 * refusals.len() > addresses.len() { Err(wrong_token(refusals[0])) } else { Ok(()) }
 }
 
-/// Fails if the cluster at the peers' addresses has retired this founder's ID. An emptied member takes that ID if no peer
-/// responds at its start. Raft cannot tell it so once all other founders have been replaced too.
-pub(crate) async fn check_not_retired(config: &Config) -> Result<(), Failure> {
+/// Fails if this founder can never bootstrap, because at least half of the founders' addresses belong to a cluster without
+/// its ID. An emptied member takes a founder's ID if no peer responds at its start. Raft cannot tell it so once all other
+/// founders have been replaced, since they refuse a handshake for their first IDs.
+pub(crate) async fn check_founder(config: &Config) -> Result<(), Failure> {
     let id = config.raft.member;
-    if !newest(&ask_others(config).await).is_some_and(|roster| roster.retired.contains(&id)) {
+    let replies = ask_others(config).await;
+    let excludes = |roster: &&Roster| !roster.members.is_empty() && roster.get(id).is_none();
+    if 2 * replies.values().flatten().filter(excludes).count() < config.raft.members.len() {
         return Ok(());
     }
     Err(format!(
-        "member {:?} has an empty store with the ID {id}, which its cluster has retired; delete {}, and replace the member \
-        (docs/operate/recovery.md#replace-a-member)",
+        "member {:?} has an empty store with the ID {id}, but its peers run a cluster without that ID; delete {}, and \
+        replace the member (docs/operate/recovery.md#replace-a-member)",
         config.own.name,
         config.directory().display()
     )
