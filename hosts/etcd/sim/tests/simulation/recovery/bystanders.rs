@@ -136,6 +136,41 @@ impl Cluster {
         self.replace(machine, id).await;
     }
 
+    /// All founders have been replaced, and one member starts empty while its peers are down. It takes its first ID, and
+    /// must exit once they are back. A new cluster's founder that lists only one of their addresses must keep waiting.
+    pub(crate) async fn start_retired_founder(&self, machine: &Arc<Machine>) {
+        for member in &self.members {
+            let id = id_of(&self.settle().await, member);
+            if !lessor_raft::is_replacement_id(id) {
+                self.crash(member).await;
+                self.replace(member, id).await;
+            }
+        }
+        let id = id_of(&self.settle().await, machine);
+        let peers = self.others(machine);
+        self.members.iter().for_each(|member| member.process().kill());
+
+        let other = self.namesake("other");
+        let founder = self.run.pick(&other.others(&peers[0]));
+        let address = &peers[0].address;
+        let flags = other.flags(&founder, Start::Usual);
+        let waiting = founder.start_server(flags.replace(&format!("other-{address}"), address));
+        machine.wipe();
+        self.must_start(machine, Start::Usual).await;
+        sleep(ENCOUNTER).await;
+
+        for peer in &peers {
+            self.must_start(peer, Start::Usual).await;
+        }
+        self.must_exit(machine, "replace the member").await;
+        self.must_keep_serving(&peers, "an empty founder started").await;
+        if let Some(error) = waiting.error() {
+            let what = format!("{founder} exits although a majority could still join it: {error}");
+            return self.run.fail(Rule::Undisturbed, what).await;
+        }
+        self.replace(machine, id).await;
+    }
+
     /// Starts a cluster of one, without a client. Returns whether it was forced rather than restored.
     async fn recover_alone(&self, machine: &Arc<Machine>) -> bool {
         let is_forced = self.run.one_in(2);

@@ -18,21 +18,26 @@ const SETTINGS: [(&str, u32); 5] = [
 ];
 
 /// Each of these may precede a disaster, with its chance in percent.
-const INCIDENTS: [(&str, u32); 14] = [
-    ("address-passes-to-namesake", 10),
-    ("drill", 10),
-    ("one-member-recovered", 10),
-    ("disk-copies-start", 10),
-    ("recovery-undone", 10),
-    ("one-member-restored", 12),
-    ("removed-store-reused", 12),
-    ("member-replaced", 25),
-    ("defragmentations-fail", 10),
+const INCIDENTS: [(&str, u32); 6] = [
+    ("defragmentations-fail", 15),
     ("member-renamed", 25),
     ("membership-mistake", 33),
     ("disk-fills", 10),
     ("io-errors", 30),
     ("offline-tools", 20),
+];
+
+/// So may these, which need a majority without the affected member.
+const MAJORITY_INCIDENTS: [(&str, u32); 9] = [
+    ("address-passes-to-namesake", 12),
+    ("drill", 12),
+    ("one-member-recovered", 10),
+    ("disk-copies-start", 10),
+    ("recovery-undone", 10),
+    ("one-member-restored", 12),
+    ("removed-store-reused", 12),
+    ("retired-founder-starts", 5),
+    ("member-replaced", 25),
 ];
 
 /// All members crash, and one of these follows.
@@ -49,8 +54,12 @@ const DISASTERS: [&str; 8] = [
 
 pub(crate) fn plan(below: &mut dyn FnMut(u32) -> u32) -> Vec<&'static str> {
     let mut names = Vec::from_iter(SETTINGS.iter().filter(|it| below(100) < it.1).map(|it| it.0));
+    let has_peers = names.contains(&"three-members") || names.contains(&"five-members");
     names.push("founding");
     for _ in 0..=below(3) {
+        // A sole member has its files damaged instead, since it has no peer to hide a wrong recovery.
+        let drawn = MAJORITY_INCIDENTS.iter().filter(|it| below(100) < it.1);
+        names.extend(drawn.map(|it| if has_peers { it.0 } else { "damaged-restart" }));
         names.extend(INCIDENTS.iter().filter(|it| below(100) < it.1).map(|it| it.0));
         names.push(DISASTERS[below(8) as usize]);
     }
@@ -91,8 +100,8 @@ async fn incident(cluster: &mut Cluster, name: &str) {
             Box::pin(cluster.make_mistake(machine, id)).await;
             Box::pin(cluster.defragment(machine)).await;
         }
-        // The other incidents need a majority without the machine.
-        _ if cluster.members.len() == 1 && INCIDENTS.iter().any(|it| it.0 == name) => {}
+        // Shrinking may have removed the peers.
+        _ if cluster.members.len() == 1 && MAJORITY_INCIDENTS.iter().any(|it| it.0 == name) => {}
         "address-passes-to-namesake" => Box::pin(cluster.pass_address_to_namesake(machine)).await,
         "drill" => Box::pin(cluster.drill(machine)).await,
         "one-member-recovered" => Box::pin(cluster.recover_one_by_mistake(machine)).await,
@@ -100,6 +109,7 @@ async fn incident(cluster: &mut Cluster, name: &str) {
         "recovery-undone" => Box::pin(cluster.undo_recovery(machine)).await,
         "one-member-restored" => Box::pin(cluster.restore_at_one_by_mistake()).await,
         "removed-store-reused" => Box::pin(cluster.reuse_removed_store()).await,
+        "retired-founder-starts" => Box::pin(cluster.start_retired_founder(machine)).await,
         // After a replacement the member's ID no longer follows from its name.
         "member-replaced" if is_by_rpcs => Box::pin(cluster.replace_by_rpcs(machine, id)).await,
         "member-replaced" => {
