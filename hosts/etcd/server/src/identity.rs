@@ -218,8 +218,10 @@ fn wrong_token(refusal: &Refusal) -> Failure {
 
 fn parse(text: &str, name: &str) -> Result<MemberId, String> {
     let fields = text.strip_prefix("1 ").and_then(|rest| rest.strip_suffix('\n')?.split_once(' '));
-    match fields.and_then(|(id, stored)| Some((id.parse().ok()?, stored))) {
-        Some((id, stored)) if stored == name => Ok(MemberId(id)),
+    let fields = fields.and_then(|(id, stored)| Some((MemberId(id.parse().ok()?), stored)));
+    // Any other ID is corruption. A forced start would adopt it, and new members would not find this one under it.
+    match fields.filter(|(id, _)| is_replacement_id(*id)) {
+        Some((id, stored)) if stored == name => Ok(id),
         Some((_, stored)) => Err(format!("the store is that of {stored:?}, not {name:?}; check --name and --data-dir; if they are right, delete it")),
         None => Err("expected `1 ID NAME`; run a newer release if one has written it, or else delete it, and the next start gives its content".to_owned()),
     }
@@ -235,5 +237,11 @@ mod tests {
         assert_eq!(parse(text, "lessor 1"), Ok(MemberId(4_611_686_018_427_387_911)));
         assert!(parse(text, "lessor").unwrap_err().contains("\"lessor 1\""));
         assert!(parse("2 7 a\n", "a").unwrap_err().contains("newer release"));
+    }
+
+    #[test]
+    fn only_a_replacement_id_is_read() {
+        assert!(parse("1 6611686018427387911 a\n", "a").is_ok());
+        assert!(parse("1 0611686018427387911 a\n", "a").unwrap_err().contains("delete it"));
     }
 }
