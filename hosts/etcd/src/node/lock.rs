@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use tokio::sync::oneshot;
 
-use super::Node;
+use super::{BACKOFF, Node};
 use crate::Error;
 use crate::key_space::{Key, KeyRange, Version, View};
 use crate::proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
@@ -240,8 +240,10 @@ impl Drop for Waiter {
         };
         let node = self.node.clone();
         self.node.0.executor.spawn(async move {
-            // The comparison makes the delete idempotent, so it is safe to retry.
-            while matches!(node.txn(txn.clone()).await, Err(Error::NoLeader | Error::Timeout)) {}
+            // The comparison makes the delete idempotent, so it is safe to retry. An attempt may fail at once.
+            while matches!(node.txn(txn.clone()).await, Err(Error::NoLeader | Error::Timeout)) {
+                node.0.executor.sleep(BACKOFF).await;
+            }
             node.0.waiters.fetch_sub(1, Ordering::Relaxed);
         });
     }
