@@ -16,8 +16,10 @@ pub(super) struct ElectionTimer {
     random: ChaCha8Rng,
     /// The timeout, and the term, state and kind of retry for which it was sampled.
     sampled: Option<(Tick, (u64, StateRole, bool))>,
-    /// Elections that timed out since a leader was last known.
+    /// Elections that timed out since a leader was last known, or since a series of split votes began.
     failures: u32,
+    /// The last term in which a peer rejected this candidate.
+    split: Option<u64>,
     /// The last term with a known leader, or the term at start-up. Any later one is an undecided election.
     decided: Option<u64>,
     /// A term whose election a peer has given up, so that its timeout allows no time for fsync.
@@ -26,7 +28,7 @@ pub(super) struct ElectionTimer {
 
 impl ElectionTimer {
     pub(super) fn new(random: ChaCha8Rng) -> Self {
-        Self { random, sampled: None, failures: 0, decided: None, abandoned: None }
+        Self { random, sampled: None, failures: 0, split: None, decided: None, abandoned: None }
     }
 
     /// Advances the timer of a member that does not lead. `fsync` is how long its last save took.
@@ -84,6 +86,14 @@ impl ElectionTimer {
     /// A peer has voted for a rival in this term. The disks may be fast again, so the first retry does not wait for them.
     pub(super) fn handle_rejection(&mut self, node: &mut Node, rejection: Message) {
         let elapsed = node.raft.election_elapsed;
+        if node.raft.state == StateRole::Candidate {
+            // The response came in time, so the backoff of earlier elections, which may have lacked a quorum, is of
+            // no use. Only split votes in consecutive terms keep it, because ordered retries did not separate those.
+            let term = node.raft.term;
+            if self.split.replace(term).is_none_or(|previous| previous + 1 < term) {
+                self.failures = 0;
+            }
+        }
         let _ = node.step(rejection);
         if self.failures == 0 {
             self.drop_fsync_allowance(node.raft.term);
