@@ -6,8 +6,9 @@ use std::io;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use lessor::MemberId;
 use lessor::driver::DriverError;
+use lessor::{LogIndex, MemberId};
+use lessor_raft::machine::Recovery;
 use lessor_raft::{OpenError, RaftError, Refusal, Roster, is_replacement_id};
 use tracing::{info, warn};
 
@@ -34,7 +35,7 @@ pub(crate) async fn resolve(config: &mut Config) -> Result<(), Failure> {
             use_actual_ids(config, &replies);
         }
         let text = config.data_dir.read(FILE)?;
-        let id = text.map_or(Ok(first), |text| parse(&text, &config.own.name));
+        let id = text.map_or(Ok(first), |text| check(config, parse(&text, &config.own.name)?));
         id.map_err(|error| format!("{}: {error}", path.display()))?
     } else {
         let id = discover(config).await?;
@@ -218,13 +219,26 @@ fn wrong_token(refusal: &Refusal) -> Failure {
 
 fn parse(text: &str, name: &str) -> Result<MemberId, String> {
     let fields = text.strip_prefix("1 ").and_then(|rest| rest.strip_suffix('\n')?.split_once(' '));
-    let fields = fields.and_then(|(id, stored)| Some((MemberId(id.parse().ok()?), stored)));
-    // Any other ID is corruption. A forced start would adopt it, and new members would not find this one under it.
-    match fields.filter(|(id, _)| is_replacement_id(*id)) {
-        Some((id, stored)) if stored == name => Ok(id),
+    match fields.and_then(|(id, stored)| Some((id.parse().ok()?, stored))) {
+        Some((id, stored)) if stored == name => Ok(MemberId(id)),
         Some((_, stored)) => Err(format!("the store is that of {stored:?}, not {name:?}; check --name and --data-dir; if they are right, delete it")),
         None => Err("expected `1 ID NAME`; run a newer release if one has written it, or else delete it, and the next start gives its content".to_owned()),
     }
+}
+
+/// Refuses a corrupt ID from the file. A recovery would adopt it, and new members would not find this one under it. A store
+/// that has already adopted such an ID keeps it.
+fn check(config: &Config, id: MemberId) -> Result<MemberId, String> {
+    let is_adopted = || {
+        let recovery = Recovery { files: config.platform.files(), ..Recovery::new(LogIndex(0)) };
+        matches!(recovery.inspect(&config.raft.path), Ok((_, Some(log))) if log.member == id)
+    };
+    if is_replacement_id(id) || is_adopted() {
+        return Ok(id);
+    }
+    Err(format!(
+        "the file is corrupt, because {id} is no replacement ID; delete it, and the next start gives its content"
+    ))
 }
 
 #[cfg(test)]
@@ -237,11 +251,5 @@ mod tests {
         assert_eq!(parse(text, "lessor 1"), Ok(MemberId(4_611_686_018_427_387_911)));
         assert!(parse(text, "lessor").unwrap_err().contains("\"lessor 1\""));
         assert!(parse("2 7 a\n", "a").unwrap_err().contains("newer release"));
-    }
-
-    #[test]
-    fn only_a_replacement_id_is_read() {
-        assert!(parse("1 6611686018427387911 a\n", "a").is_ok());
-        assert!(parse("1 0611686018427387911 a\n", "a").unwrap_err().contains("delete it"));
     }
 }

@@ -42,6 +42,21 @@ async fn force_new_cluster(server: &mut Server) {
     server.respawn(&format!("--name 1 --data-dir . --force-new-cluster {list}")).ready().await;
 }
 
+/// Release 0.1.3 could adopt a corrupt ID in a recovery. A store under another name's ID stands for such a store.
+#[tokio::test]
+async fn corrupt_member_id_opens_only_if_adopted() {
+    let mut server = only_member().await;
+    let id = server.client.status().await.header.unwrap().member_id;
+    server.signal("KILL").await;
+    let flags = format!("--name b --data-dir . --initial-cluster b=http://{}", free_address());
+    fs::write(file(&server, "member-id"), format!("1 {} b\n", id + 1)).unwrap();
+    server.respawn(&format!("{flags} --force-new-cluster")).logged("the file is corrupt").await;
+    assert_eq!(server.exit().await.code(), Some(1));
+    fs::write(file(&server, "member-id"), format!("1 {id} b\n")).unwrap();
+    server.respawn(&flags).ready().await;
+    assert_eq!(server.client.count("a").await, 20);
+}
+
 #[tokio::test]
 async fn journal_without_store() {
     let mut server = only_member().await;
