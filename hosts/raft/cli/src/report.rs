@@ -17,12 +17,17 @@ pub(crate) fn leader(found: &[Found]) -> Option<MemberId> {
 pub(crate) fn as_table(found: &[Found]) -> String {
     let width = found.iter().map(|(_, address, _)| address.len()).max().unwrap_or(0).max(7);
     let digits = found.iter().map(|(id, ..)| id.to_string().len()).max().unwrap_or(0).max(6);
-    let mut table = format!(
-        "{:<digits$}  {:<width$}  role      term   applied    behind  last-term  last-index\n",
-        "member", "address"
-    );
-    let leader = leader(found);
     let answers = found.iter().filter_map(|(_, _, answer)| answer.as_ref().ok());
+    // After a recovery, terms and indexes have 16 digits.
+    let numbers = answers.clone().flat_map(|status| [status.term.0, status.applied.0]);
+    let wide = numbers.max().unwrap_or(0).to_string().len();
+    let columns = |[term, applied, behind, last_term, last_index]: [&str; 5]| {
+        let cells = [(term, 4), (applied, 8), (behind, 8), (last_term, 9), (last_index, 10)];
+        cells.map(|(text, least)| format!("{text:>0$}", wide.max(least))).join("  ")
+    };
+    let header = columns(["term", "applied", "behind", "last-term", "last-index"]);
+    let mut table = format!("{:<digits$}  {:<width$}  role      {header}\n", "member", "address");
+    let leader = leader(found);
     let of_leader: Vec<_> = answers.flat_map(|status| &status.members).collect();
     for (member, address, answer) in found {
         let status = match answer {
@@ -41,13 +46,12 @@ pub(crate) fn as_table(found: &[Found]) -> String {
             Some(_) | None => "follower",
         };
         let behind = seen.map_or("-".to_owned(), |seen| seen.behind.to_string());
-        let term = status.term.0;
-        let applied = status.applied.0;
+        let term = status.term.0.to_string();
+        let applied = status.applied.0.to_string();
         let last_term = status.last_term.map_or("-".to_owned(), |term| term.to_string());
         let last_index = status.last_index.map_or("-".to_owned(), |index| index.0.to_string());
-        table += &format!(
-            "{member:<digits$}  {address:<width$}  {role:<8}  {term:>4}  {applied:>8}  {behind:>8}  {last_term:>9}  {last_index:>10}\n"
-        );
+        let numbers = columns([&term, &applied, &behind, &last_term, &last_index]);
+        table += &format!("{member:<digits$}  {address:<width$}  {role:<8}  {numbers}\n");
     }
     match leader {
         Some(leader) if found.iter().any(|(member, ..)| *member == leader) => {}
