@@ -1,7 +1,9 @@
 //! Identifies kinds of failure.
 
-use crate::record::report::{Report, Verdict};
+use crate::record::report::{Report, Unmet, Verdict};
 use crate::record::source_path::portable;
+
+const EXPECTATION: &str = "expectation";
 
 /// The first violated property, with its clause as in `SPEC-response`, or the location of the panic.
 /// Empty if nothing failed.
@@ -20,8 +22,17 @@ pub fn fingerprint(report: &Report) -> String {
             Some((_, clause)) => format!("SPEC-{}", clause.name()),
             None => violation.id().to_owned(),
         },
-        (None, None) => "expectation".to_owned(),
+        (None, None) => EXPECTATION.to_owned(),
     }
+}
+
+/// Whether `report` has the fingerprint `goal`. All unmet expectations share one, so `report` must also give the result
+/// that `original` gave instead of the expected one. Numbers may differ, because shrinking changes IDs, times and counts.
+pub(super) fn fails_like(report: &Report, goal: &str, original: &Report) -> bool {
+    let result = |unmet: &Unmet| unmet.words.replace(|it: char| !it.is_alphabetic(), "");
+    let is_repeated = |first: &Unmet| report.unmet.iter().any(|it| result(it) == result(first));
+    fingerprint(report) == goal
+        && (goal != EXPECTATION || original.unmet.first().is_none_or(is_repeated))
 }
 
 /// The ID of a fingerprint's property.

@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use lessor::{Config, HostCommand, LeaseId, MemberId, Request, Ttl};
 
-use super::{deadline, fingerprint, pool};
+use super::fingerprint::fails_like;
+use super::{deadline, pool};
 use crate::generate::recipe_steps;
 use crate::host::{Options, Testbed};
 use crate::scenario::deployment::Settings;
@@ -60,14 +61,15 @@ pub fn shrink(
         let options = Options { give_up: Some(give_up.clone()), ..Options::default() };
         testbed.replay_for_verdict(candidate, &options)
     };
-    let fails = |candidate: &Script, give_up: &Arc<AtomicBool>| {
-        testbed.validate_script(candidate).is_ok()
-            && fingerprint(&replay(candidate, give_up)) == goal
-            && !give_up.load(Ordering::Relaxed)
-    };
     deadline::within(budget.time, &budget.interrupted, |over| {
+        let original = replay(scenario, over);
+        let fails = |candidate: &Script, give_up: &Arc<AtomicBool>| {
+            testbed.validate_script(candidate).is_ok()
+                && fails_like(&replay(candidate, give_up), goal, &original)
+                && !give_up.load(Ordering::Relaxed)
+        };
         let mut search = Search::new(scenario, budget.jobs, over, &fails, &progress);
-        search.cut_after(replay(scenario, over).failed_at());
+        search.cut_after(original.failed_at());
         search.run()
     })
 }

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use super::fingerprint::{fails_like, fingerprint};
 use super::pool;
-use super::seeds::fingerprint;
 use crate::generate::generate_sparse;
 use crate::host::{Fork, Options, Testbed};
 use crate::record::report::Report;
@@ -78,7 +78,7 @@ pub fn why(
                 let fork = Some(Fork { at, seed: *seed });
                 let give_up = Some(interrupted.clone());
                 let options = Options { fork, until, give_up, ..Options::default() };
-                fingerprint(&testbed.replay_for_verdict(&future, &options)) == goal
+                fails_like(&testbed.replay_for_verdict(&future, &options), &goal, first)
             };
             let count = |seeds: RangeInclusive<u32>| {
                 let failed = seeds.map(u64::from).take_while(|_| running()).filter(fails).count();

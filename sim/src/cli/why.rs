@@ -152,6 +152,9 @@ fn describe(
         );
     }
     match decided {
+        None if moments.first().is_some_and(|first| first.share() >= 50) => {
+            text.push_str("\nno decisive point: the failure rate is 50% or more from the start\n");
+        }
         None => text.push_str("\nno decisive point: the failure rate never jumps to 50% or more\n"),
         Some((before, after)) => {
             let _ = writeln!(

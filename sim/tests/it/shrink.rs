@@ -93,6 +93,20 @@ fn first_step_truncates_after_failure() {
     assert_eq!(changes.borrow()[0], (1, Duration::from_secs(3)));
 }
 
+/// A renew that is sent before the first election, or just before the end, gets another wrong answer.
+#[test]
+fn unmet_expectation_keeps_its_result() {
+    let text = "schema = 1\nmembers = 3\nduration = \"10s\"\n\
+        [[step]]\nat = \"1s\"\npromote = { member = 2 }\n\
+        [[step]]\nat = \"3s\"\nrenew = { lease = 1, answer = \"ok\" }\n";
+    let scenario = Scenario::parse("renew.toml", text).unwrap();
+    let testbed = Testbed::new();
+    let short = shrink(&testbed, &scenario, "expectation", &unlimited(), |_| {}).scenario;
+    assert_eq!(short.steps.len(), 1);
+    let words = &testbed.replay(&short).unmet[0].words;
+    assert!(words.contains("was answered not-found"), "{words}");
+}
+
 /// Stays runnable, and cancels the replay on its 100th poll.
 #[derive(Clone, Default)]
 struct BusyHost {
