@@ -84,6 +84,10 @@ impl Replication {
             before.become_replicate();
         }
         let _ = node.step(message);
+        // In raft-rs a stale rejection can move a probe below the match index. The follower might then get a snapshot
+        // that it does not need. That transfer would never end, because its response cannot raise the match index.
+        let after = progress(node, id);
+        after.next_idx = after.next_idx.max(after.matched + 1);
     }
 
     /// Has raft-rs send one more append to each follower whose window has space. Returns whether it sent any.
@@ -225,6 +229,7 @@ impl Replication {
             // Only the last append may exceed the window.
             assert!(in_flight.back().is_none_or(|(_, bytes)| in_flight_bytes - bytes < window));
             assert!(in_flight.iter().all(|(last, _)| *last > matched(node, id)));
+            assert!(node.raft.prs().get(id).is_some_and(|it| it.next_idx > it.matched));
         }
     }
 }
