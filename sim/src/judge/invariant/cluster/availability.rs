@@ -11,37 +11,17 @@ use std::time::Duration;
 
 use lessor::{MemberId, RequestError};
 
+use super::gap::Gap;
 use super::{ExpiredLeases, is_fast_cluster};
 use crate::judge::bound::{Bounds, Promise};
-use crate::judge::{Asker, Check, Checker, ClusterEvent, Event, Health, Kind, PropertyDef};
+use crate::judge::{Asker, Check, Checker, ClusterEvent, Event, Kind, PropertyDef};
 use crate::model::text;
 use crate::scenario::Script;
-
-/// The latest gap in the service of a healthy majority. A new majority starts with a gap.
-#[derive(Default)]
-struct Gap {
-    began: Duration,
-    is_open: bool,
-    /// The primary before the gap, or since it closed.
-    primary: Option<MemberId>,
-}
-
-impl Gap {
-    fn update(&mut self, now: Duration, health: &Health) {
-        let primary = health.primary.filter(|primary| health.quorum.contains(primary));
-        if health.quorum.is_empty() || !self.is_open && primary != self.primary {
-            self.began = now;
-        }
-        self.began = self.began.max(health.quorum_since);
-        self.primary = primary;
-        self.is_open = primary.is_none();
-    }
-}
 
 #[derive(Default)]
 pub(crate) struct Availability {
     applies: bool,
-    bound: Duration,
+    bounds: Bounds,
     gap: Gap,
 }
 
@@ -52,7 +32,7 @@ impl Availability {
             applies: scenario.runs_raft_host()
                 && bounds.allows_elections()
                 && scenario.clocks.bound_ppm <= 20_000,
-            bound: bounds.of(Promise::Failover),
+            bounds,
             gap: Gap::default(),
         }
     }
@@ -65,10 +45,16 @@ impl Checker for Availability {
         self.applies
     }
 
+    fn on_event(&mut self, event: &Event<'_>) -> Check {
+        self.gap.handle_event(event, &self.bounds);
+        Check::skip()
+    }
+
     fn on_cluster_event(&mut self, now: Duration, event: &ClusterEvent<'_>) -> Check {
         let ClusterEvent::Health(health) = event else { return Check::skip() };
-        self.gap.update(now, health);
-        if now < self.gap.began + self.bound {
+        self.gap.handle_health(now, health);
+        let bound = self.bounds.of(Promise::Failover);
+        if now < self.gap.began + bound {
             return Check::skip();
         }
         if !self.gap.is_open {
@@ -76,7 +62,7 @@ impl Checker for Availability {
         }
         let members = text::list(&health.quorum, "none");
         Check::fail(
-            format_args!("a primary among the healthy members {members} within {:?}", self.bound),
+            format_args!("a primary among the healthy members {members} within {bound:?}"),
             format_args!("none since {}", text::moment(self.gap.began)),
         )
     }
@@ -125,6 +111,7 @@ impl Checker for Service {
     }
 
     fn on_event(&mut self, event: &Event<'_>) -> Check {
+        self.gap.handle_event(event, &self.bounds);
         let Some(member) = event.member else { return Check::skip() };
         self.expired.handle_event(event);
         match &event.kind {
@@ -157,7 +144,7 @@ impl Checker for Service {
 
     fn on_cluster_event(&mut self, now: Duration, event: &ClusterEvent<'_>) -> Check {
         let ClusterEvent::Health(health) = event else { return Check::skip() };
-        self.gap.update(now, health);
+        self.gap.handle_health(now, health);
         health.track_quorum(now, &mut self.quorum);
         self.suspect.take_if(|(failed, _)| self.gap.began >= *failed);
         let delay = self.bounds.of(Promise::Propagation);

@@ -14,6 +14,7 @@ pub(super) mod availability;
 pub(super) mod backup;
 pub(super) mod catch_up;
 pub(super) mod eviction;
+mod gap;
 pub(super) mod handover;
 pub(super) mod latency;
 pub(super) mod membership;

@@ -14,6 +14,7 @@ use super::availability::{Availability, Service};
 use super::eviction::Eviction;
 use super::status::TruthfulStatus;
 use super::{backup, catch_up, handover, membership, redirect, resources, stability, votes};
+use crate::env::packet::{Content, Packet};
 use crate::env::raft::Note;
 use crate::judge::{AdminCall, Asker, Checker, ClusterEvent, Event, Exchange, Health, Kind};
 use crate::model::State;
@@ -86,6 +87,33 @@ fn canary_failed_leader_not_replaced() {
     let hung = Health { quorum: vec![TWO, MemberId(3)], quorum_since, ..healthy() };
     assert!(!run.health(7, &hung) && !run.health(10, &hung));
     assert!(run.health(11, &hung));
+}
+
+/// Only a late message that the leader has sent to the majority restarts the failover time.
+#[test]
+fn canary_gap_after_late_message() {
+    // The leader steps down at 8 s.
+    for (sent, heard, to, restarts) in
+        [(7, 9, TWO, true), (7, 7, TWO, false), (9, 10, TWO, false), (7, 9, MemberId(4), false)]
+    {
+        let mut run = Run::new(Availability::new);
+        let term = Term(2);
+        let barrier = LogIndex(1);
+        let elected = Note::Elected { leader: ONE, term, barrier, in_flight: 0, survived: 0 };
+        let deposed = Note::Deposed { leader: ONE, term };
+        let packet = Packet { number: 1, content: Content::Bytes { from: ONE, to, bytes: vec![] } };
+        let deaf = Health { quorum: vec![TWO, MemberId(3)], ..healthy() };
+        assert!(!run.event(6, Kind::Log(&elected)) && !run.health(7, &deaf));
+        let mut events = [
+            (sent, Kind::Posted(&packet)),
+            (8, Kind::Log(&deposed)),
+            (heard, Kind::Heard(&packet)),
+        ];
+        events.sort_by_key(|(secs, _)| *secs);
+        assert!(events.into_iter().all(|(secs, kind)| !run.event(secs, kind)));
+        assert_eq!(run.health(11, &deaf), !restarts, "sent at {sent} s, heard at {heard} s");
+        assert!(run.health(13, &deaf));
+    }
 }
 
 #[test]
