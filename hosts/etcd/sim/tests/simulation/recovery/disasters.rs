@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use lessor::MemberId;
+use lessor::{LogIndex, MemberId};
 use lessor_raft::Roster;
 use lessor_sim::machine::Interruption;
 use tokio::time::sleep;
@@ -114,9 +114,18 @@ impl Cluster {
 
     /// After an idle period, any member alone must give a backup with every key.
     async fn idle(&mut self) {
+        const REST: Duration = Duration::from_secs(5);
         self.run.note("the clients rest");
         lock(&self.run.history).is_paused = true;
-        sleep(Duration::from_secs(10)).await;
+        sleep(REST).await;
+        // A lease may expire or get a checkpoint meanwhile, and then the rest begins again.
+        for _ in 0..5 {
+            let before = self.last_index().await;
+            sleep(REST).await;
+            if self.last_index().await == before {
+                break;
+            }
+        }
         self.members.iter().for_each(|machine| machine.process().cut_power());
         let machine = self.run.pick(&self.members);
         lock(&machine.served).clone_from(&lock(&self.run.history).keys);
@@ -129,6 +138,15 @@ impl Cluster {
                 )
                 .await;
         }
+    }
+
+    /// The end of the longest log among the running members.
+    async fn last_index(&self) -> Option<LogIndex> {
+        let mut last = None;
+        for server in self.members.iter().filter_map(|machine| machine.process().server()) {
+            last = last.max(server.group.status().await.ok().and_then(|status| status.last_index));
+        }
+        last
     }
 
     /// Injects random faults. Returns the time at which the last isolated machine is reconnected.
