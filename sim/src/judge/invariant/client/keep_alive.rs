@@ -21,7 +21,7 @@ use crate::model::clock::Clock;
 #[derive(Debug, Default)]
 pub(crate) struct KeepAlive {
     guards: BTreeMap<LeaseId, GuardModel>,
-    /// The lease of each pending renew.
+    /// The lease of each pending renew. Its guard may since have moved to another member, which reuses the ticket.
     renews: BTreeMap<(MemberId, Ticket), LeaseId>,
     /// When the faults ended.
     healed: Option<Duration>,
@@ -103,6 +103,7 @@ impl Invariant for KeepAlive {
             Fact::Decided { ticket, answer } => {
                 if let Some(id) = self.renews.get(&(scene.member, *ticket))
                     && let Some(guard) = self.guards.get_mut(id)
+                    && guard.of == scene.member
                 {
                     guard.decided(scene.now, *ticket, answer);
                 }
@@ -110,6 +111,7 @@ impl Invariant for KeepAlive {
             Fact::Told { ticket, .. } => {
                 if let Some(id) = self.renews.remove(&(scene.member, *ticket))
                     && let Some(guard) = self.guards.get_mut(&id)
+                    && guard.of == scene.member
                     && let Some((sent, ttl)) = guard.pending.remove(ticket)
                 {
                     guard.forwarded = Some(sent);
