@@ -15,6 +15,7 @@ use tracing::{info, warn};
 use crate::Failure;
 use crate::config::Config;
 use crate::data_dir::{JOINING, STORE};
+use crate::engine::open_failure;
 
 /// The file with a replacement ID. Format 1 is one line: `1`, the ID and the name, with spaces between them.
 const FILE: &str = "member-id";
@@ -27,16 +28,13 @@ type Replies = BTreeMap<MemberId, io::Result<Roster>>;
 /// Replaces the IDs in the configuration, which come from names, by the actual ones.
 pub(crate) async fn resolve(config: &mut Config) -> Result<(), Failure> {
     let first = config.raft.member;
-    let path = config.directory().join(FILE);
     let id = if config.data_dir.has(STORE)? {
         if config.data_dir.has(JOINING)? && config.raft.members.len() > 1 {
             config.raft.joins = true;
             let replies = ask_others(config).await;
             use_actual_ids(config, &replies);
         }
-        let text = config.data_dir.read(FILE)?;
-        let id = text.map_or(Ok(first), |text| check(config, parse(&text, &config.own.name)?));
-        id.map_err(|error| format!("{}: {error}", path.display()))?
+        config.data_dir.read(FILE)?.map_or(Ok(first), |text| stored_id(config, &text))?
     } else {
         let id = discover(config).await?;
         // It is durable before the store exists, and without a store it does not count.
@@ -226,19 +224,23 @@ fn parse(text: &str, name: &str) -> Result<MemberId, String> {
     }
 }
 
-/// Refuses a corrupt ID from the file. A recovery would adopt it, and new members would not find this one under it. A store
-/// that has already adopted such an ID keeps it.
-fn check(config: &Config, id: MemberId) -> Result<MemberId, String> {
-    let is_adopted = || {
-        let recovery = Recovery { files: config.platform.files(), ..Recovery::new(LogIndex(0)) };
-        matches!(recovery.inspect(&config.raft.path), Ok((_, Some(log))) if log.member == id)
-    };
-    if is_replacement_id(id) || is_adopted() {
+/// Returns the ID in the file, unless it is corrupt. A recovery would adopt a corrupt ID, and new members would not find this
+/// one under it. A store that has already adopted such an ID keeps it.
+fn stored_id(config: &Config, text: &str) -> Result<MemberId, String> {
+    let in_file = |error| format!("{}: {error}", config.directory().join(FILE).display());
+    let id = parse(text, &config.own.name).map_err(in_file)?;
+    if is_replacement_id(id) {
         return Ok(id);
     }
-    Err(format!(
-        "the file is corrupt, because {id} is no replacement ID; delete it, and the next start gives its content"
-    ))
+    let recovery = Recovery { files: config.platform.files(), ..Recovery::new(LogIndex(0)) };
+    match recovery.inspect(&config.raft.path) {
+        Ok((_, Some(log))) if log.member == id => Ok(id),
+        // A salvage expects damage, and needs no ID from the file.
+        Err(error) if !config.salvages => Err(open_failure(&error)),
+        Ok(_) | Err(_) => Err(in_file(format!(
+            "the file is corrupt, because {id} is no replacement ID; delete it, and the next start gives its content"
+        ))),
+    }
 }
 
 #[cfg(test)]

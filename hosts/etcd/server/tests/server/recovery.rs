@@ -55,6 +55,18 @@ async fn corrupt_member_id_opens_only_if_adopted() {
     fs::write(file(&server, "member-id"), format!("1 {id} b\n")).unwrap();
     server.respawn(&flags).ready().await;
     assert_eq!(server.client.count("a").await, 20);
+
+    // A damaged store is reported as such, and the file is not blamed.
+    server.signal("KILL").await;
+    fs::remove_file(file(&server, JOURNAL)).unwrap();
+    let error = server.spawn().logged("ERROR").await;
+    assert!(error.contains("--salvage") && !error.contains("member-id"), "{error}");
+    assert_eq!(server.exit().await.code(), Some(1));
+    server.respawn(&format!("{flags} --force-new-cluster --salvage")).logged("delete it").await;
+    assert_eq!(server.exit().await.code(), Some(1));
+    fs::remove_file(file(&server, "member-id")).unwrap();
+    server.spawn().ready().await;
+    assert_eq!(server.client.count("a").await, 20);
 }
 
 #[tokio::test]
