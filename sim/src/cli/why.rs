@@ -152,10 +152,12 @@ fn describe(
         );
     }
     match decided {
-        None if moments.first().is_some_and(|first| first.share() >= 50) => {
-            text.push_str("\nno decisive point: the failure rate is 50% or more from the start\n");
+        None if moments.iter().map(Moment::share).min() >= Some(50) => {
+            text.push_str("\nno decisive point: the failure rate is 50% or more throughout\n");
         }
-        None => text.push_str("\nno decisive point: the failure rate never jumps to 50% or more\n"),
+        None => text.push_str(
+            "\nno decisive point: the failure rate never jumps by 25 points to 50% or more\n",
+        ),
         Some((before, after)) => {
             let _ = writeln!(
                 text,
@@ -221,3 +223,20 @@ Examples:
   cargo sim why 14 --json - | jq .decided
 
 Exit codes: that of the failure, 2 if there is none, 130 if interrupted; otherwise see `cargo sim --help`.";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn curve_without_decisive_point() {
+        let summary = |rates: &[u32]| {
+            let moment = |&failed| Moment { at: Duration::ZERO, futures: 100, failed };
+            describe("S1", &Vec::from_iter(rates.iter().map(moment)), None, &[])
+        };
+        assert!(summary(&[50, 60]).ends_with("50% or more throughout\n"));
+        for rates in [&[60, 49][..], &[40, 60], &[]] {
+            assert!(summary(rates).contains("never jumps"), "{rates:?}");
+        }
+    }
+}
