@@ -352,6 +352,10 @@ async fn recovery_page() {
     site.run_block(leave, 1).await;
     let members = open(1).await;
     site.run_timely("member add 2 ALL").await;
+    // The columns have grown to the 16 digits of the new indexes.
+    let table = site.run_timely("status ALL").await;
+    let width = |word| table.lines().find(|line| line.contains(word)).expect(&table).len();
+    assert_eq!(width("last-index"), width("leader"), "{table}");
     // Once the lock is free, the store is as after a crash.
     members[0].abort();
     members[1].stop().await.unwrap();
