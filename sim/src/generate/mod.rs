@@ -33,7 +33,14 @@ mod triggers;
 /// The weight of each profile, out of about a thousand seeds. The columns are for the default, `--log modelled` and
 /// `--log raft`.
 const PROFILES: &[(Profile, [u32; 3])] = &[
-    (Profile::Swarm, [370, 380, 680]),
+    (Profile::Swarm, [355, 365, 665]),
+    // Other seeds reach the marks of these three subjects so rarely that a campaign would be vacuous by chance.
+    (Profile::Modelled(Subject::Overtaking), [5, 5, 0]),
+    (Profile::Modelled(Subject::Stalls), [5, 5, 0]),
+    (Profile::Modelled(Subject::Crowds), [5, 5, 0]),
+    (Profile::Raft(Subject::Overtaking), [0, 0, 5]),
+    (Profile::Raft(Subject::Stalls), [0, 0, 5]),
+    (Profile::Raft(Subject::Crowds), [0, 0, 5]),
     (Profile::Modelled(Subject::Checkpoints), [64, 68, 0]),
     (Profile::Modelled(Subject::Deadlines), [43, 45, 0]),
     (Profile::Modelled(Subject::Guards), [43, 45, 0]),
@@ -149,4 +156,40 @@ fn to_leader(request: Request) -> Instruction {
 /// its seed ran.
 fn whole_millis(time: Duration) -> Duration {
     Duration::new(time.as_secs(), time.subsec_millis() * 1_000_000)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::host::Testbed;
+    use crate::record::coverage::Mark;
+
+    /// A campaign of 5,000 seeds must reach every mark, and has about 25 seeds of each of these subjects.
+    #[test]
+    fn subjects_reach_the_rare_marks() {
+        const SEEDS: usize = 6;
+        let aims: [(Subject, &[Mark]); 3] = [
+            (Subject::Overtaking, &[Mark::InstalledInPart]),
+            (Subject::Stalls, &[Mark::Stalled, Mark::GuardOutlived, Mark::PrimaryStill]),
+            (Subject::Crowds, &[Mark::ThousandLeases, Mark::FullBatch, Mark::Missed]),
+        ];
+        let testbed = Testbed::new();
+        for log in [None, Some(PartName::RAFT)] {
+            let selection =
+                Selection { store: None, host: None, log, replicates: true, clients: Vec::new() };
+            for (subject, marks) in aims {
+                let has_subject = |seed: &u64| match selection.profile(*seed) {
+                    Profile::Modelled(drawn) | Profile::Raft(drawn) => drawn == subject,
+                    Profile::Swarm => false,
+                };
+                let replay = |seed| testbed.replay(&Scenario::from(&selection.generate(seed)));
+                let reports =
+                    Vec::from_iter((0..5_000).filter(has_subject).take(SEEDS).map(replay));
+                for mark in marks {
+                    let reached = reports.iter().filter(|it| it.marks[*mark as usize] > 0).count();
+                    assert!(reached >= SEEDS / 3, "{mark:?} on {:?}: {reached}", selection.log);
+                }
+            }
+        }
+    }
 }
