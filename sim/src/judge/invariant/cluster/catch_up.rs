@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use lessor::{LogIndex, MemberId};
+use lessor::{LogIndex, MemberId, MemberInput, Role};
 
 use super::{entry_bytes, is_fast_cluster};
 use crate::env::raft::Note;
@@ -19,9 +19,9 @@ pub(crate) struct CatchUp {
     /// The size of the log up to each entry.
     offsets: BTreeMap<LogIndex, u64>,
     proposed_bytes: u64,
-    /// The latest leader's barrier. A snapshot up to this index may come from an earlier leader, delayed by a slow
-    /// disk.
-    barrier: LogIndex,
+    /// The current leader and its barrier. A snapshot up to that index may come from an earlier leader, delayed by a slow
+    /// disk. A leader is announced only when it commits, which may itself need a snapshot, so there is none in between.
+    leader: Option<(MemberId, LogIndex)>,
     /// The offset of each member's last snapshot.
     installed: BTreeMap<MemberId, u64>,
 }
@@ -49,7 +49,8 @@ impl Checker for CatchUp {
                 self.proposed_bytes = self.proposed_bytes.max(offset);
             }
             Kind::Log(Note::Installed { member, index })
-                if self.connected_since.is_some() && *index > self.barrier =>
+                if self.connected_since.is_some()
+                    && self.leader.is_some_and(|(_, barrier)| *index > barrier) =>
             {
                 let offset = self.offsets.get(index).copied().unwrap_or(0);
                 return match self
@@ -65,10 +66,18 @@ impl Checker for CatchUp {
                 };
             }
             Kind::Log(note) => {
-                if let Note::Elected { barrier, .. } = note {
-                    self.barrier = *barrier;
+                match *note {
+                    Note::Elected { leader, barrier, .. } => self.leader = Some((leader, barrier)),
+                    Note::Deposed { leader, .. } => {
+                        self.leader.take_if(|(it, _)| *it == leader);
+                    }
+                    _ => {}
                 }
                 self.installed.clear();
+            }
+            // A leader that has been removed does not learn of its successor.
+            Kind::Input(MemberInput::Role(Role::Follower { leader: Some(followed) })) => {
+                self.leader.take_if(|(it, _)| it != followed);
             }
             _ => {}
         }

@@ -188,10 +188,17 @@ fn canary_slow_followers_depose_leader() {
     }
 }
 
+fn catch_up_in_term_2(barrier: LogIndex) -> Run<catch_up::CatchUp> {
+    let mut run = Run::new(catch_up::CatchUp::new);
+    let elected = Note::Elected { leader: ONE, term: Term(2), barrier, in_flight: 0, survived: 0 };
+    run.event(7, Kind::Log(&elected));
+    run
+}
+
 #[test]
 fn canary_needless_second_snapshot() {
     for (entries, is_needless) in [(2, true), (20, false)] {
-        let mut run = Run::new(catch_up::CatchUp::new);
+        let mut run = catch_up_in_term_2(LogIndex(0));
         for index in 1..=entries {
             run.event(7, Kind::Committed(&entry(index, granted(7, 1_000))));
         }
@@ -204,12 +211,28 @@ fn canary_needless_second_snapshot() {
 
 #[test]
 fn earlier_leader_snapshot_is_ignored() {
-    let mut run = Run::new(catch_up::CatchUp::new);
     let barrier = LogIndex(1);
-    let elected = Note::Elected { leader: ONE, term: Term(2), barrier, in_flight: 0, survived: 0 };
-    run.event(7, Kind::Log(&elected));
+    let mut run = catch_up_in_term_2(barrier);
     for index in [barrier, barrier.next()] {
         assert!(!run.event(8, Kind::Log(&Note::Installed { member: TWO, index })));
+    }
+}
+
+#[test]
+fn next_leader_may_send_a_snapshot_before_it_commits() {
+    let follows = |leader| MemberInput::Role(Role::Follower { leader: Some(leader) });
+    let deposed = |leader| Note::Deposed { leader, term: Term(2) };
+    let installed = |index| Note::Installed { member: TWO, index: LogIndex(index) };
+    for (change, is_needless) in [
+        (Kind::Input(&follows(ONE)), true),
+        (Kind::Input(&follows(MemberId(3))), false),
+        (Kind::Log(&deposed(MemberId(3))), true),
+        (Kind::Log(&deposed(ONE)), false),
+    ] {
+        let mut run = catch_up_in_term_2(LogIndex(0));
+        run.event(7, change);
+        assert!(!run.event(8, Kind::Log(&installed(1))));
+        assert_eq!(run.event(8, Kind::Log(&installed(2))), is_needless);
     }
 }
 
