@@ -94,17 +94,22 @@ pub(crate) async fn check_token(config: &Config, roster: &Roster) -> Result<(), 
 }
 
 /// Fails if this founder can never bootstrap, because at least half of the founders' addresses belong to a cluster without
-/// its ID. An emptied member takes a founder's ID if no peer responds at its start. Raft cannot tell it so once all other
-/// founders have been replaced, since they refuse a handshake for their first IDs.
-pub(crate) async fn check_founder(config: &Config) -> Result<(), Failure> {
+/// its ID, or with another store under it. An emptied member takes a founder's ID if no peer responds at its start. Raft
+/// cannot tell it so once all other founders have been replaced, since they refuse a handshake for their first IDs.
+pub(crate) async fn check_founder(config: &Config, mut own: Roster) -> Result<(), Failure> {
     let id = config.raft.member;
+    // This founder has met none of the others, so its group so far is itself.
+    own.members.retain(|entry| entry.member == id);
+    let excludes = |roster: &&Roster| match roster.get(id) {
+        Some(entry) => entry.has_store && roster.is_other_group(&own),
+        None => !roster.members.is_empty(),
+    };
     let replies = ask_others(config).await;
-    let excludes = |roster: &&Roster| !roster.members.is_empty() && roster.get(id).is_none();
     if 2 * replies.values().flatten().filter(excludes).count() < config.raft.members.len() {
         return Ok(());
     }
     Err(format!(
-        "member {:?} has an empty store with the ID {id}, but its peers run a cluster without that ID; delete {}, and \
+        "member {:?} has an empty store with the ID {id}, but its peers run a cluster without that store; delete {}, and \
         replace the member (docs/operate/recovery.md#replace-a-member)",
         config.own.name,
         config.directory().display()

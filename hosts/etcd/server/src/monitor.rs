@@ -81,7 +81,7 @@ async fn check_identity(service: &Service, engine: &Engine) -> Result<Infallible
             identity::check_token(config, &roster).await?;
             let is_empty_founder = !config.raft.joins && roster.committed.0 <= 1;
             if is_empty_founder && waited >= BOOTSTRAP_GRACE {
-                identity::check_founder(config).await?;
+                identity::check_founder(config, roster).await?;
             }
         }
     }
