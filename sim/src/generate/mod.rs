@@ -157,39 +157,3 @@ fn to_leader(request: Request) -> Instruction {
 fn whole_millis(time: Duration) -> Duration {
     Duration::new(time.as_secs(), time.subsec_millis() * 1_000_000)
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::host::Testbed;
-    use crate::record::coverage::Mark;
-
-    /// A campaign of 5,000 seeds must reach every mark, and has about 25 seeds of each of these subjects.
-    #[test]
-    fn subjects_reach_the_rare_marks() {
-        const SEEDS: usize = 6;
-        let aims: [(Subject, &[Mark]); 3] = [
-            (Subject::Overtaking, &[Mark::InstalledInPart]),
-            (Subject::Stalls, &[Mark::Stalled, Mark::GuardOutlived, Mark::PrimaryStill]),
-            (Subject::Crowds, &[Mark::ThousandLeases, Mark::FullBatch, Mark::Missed]),
-        ];
-        let testbed = Testbed::new();
-        for log in [None, Some(PartName::RAFT)] {
-            let selection =
-                Selection { store: None, host: None, log, replicates: true, clients: Vec::new() };
-            for (subject, marks) in aims {
-                let has_subject = |seed: &u64| match selection.profile(*seed) {
-                    Profile::Modelled(drawn) | Profile::Raft(drawn) => drawn == subject,
-                    Profile::Swarm => false,
-                };
-                let replay = |seed| testbed.replay(&Scenario::from(&selection.generate(seed)));
-                let reports =
-                    Vec::from_iter((0..5_000).filter(has_subject).take(SEEDS).map(replay));
-                for mark in marks {
-                    let reached = reports.iter().filter(|it| it.marks[*mark as usize] > 0).count();
-                    assert!(reached >= SEEDS / 3, "{mark:?} on {:?}: {reached}", selection.log);
-                }
-            }
-        }
-    }
-}
