@@ -42,20 +42,38 @@ impl Node {
         let queue = Queue::new(name);
         let sign = if lease < 0 { "-" } else { "" };
         let key = [&queue.start, format!("{sign}{:x}", lease.unsigned_abs()).as_bytes()].concat();
-        if let Some(held) = self.find_held(&queue, &key, &value).await? {
-            return Ok(held);
-        }
         let put =
             PutRequest { key: key.clone(), value, lease, prev_kv: true, ..PutRequest::default() };
-        // Enqueue in a task, so that the key is cleaned up even if this call is cancelled while the write is in flight.
-        let (sender, enqueued) = oneshot::channel();
-        let enqueue = Waiter::new(self, &key).enqueue(queue.clone(), put);
-        self.0.executor.spawn(async move { drop(sender.send(enqueue.await)) });
-        let mut waiter = enqueued.await.map_err(|_| Error::Stopped)??;
+        // The write itself detects a repeated call. A read before it would cost every call a quorum round.
+        let is_absent = equals(&key, CompareTarget::Create, TargetUnion::CreateRevision(0));
+        let mut waiter = match self.enqueue(&queue, &put, vec![is_absent]).await? {
+            Some(waiter) => waiter,
+            None => {
+                if let Some(held) = self.find_held(&queue, &key, &put.value).await? {
+                    return Ok(held);
+                }
+                let waiter = self.enqueue(&queue, &put, Vec::new()).await?;
+                waiter.expect("a transaction without comparisons succeeds")
+            }
+        };
         let confirmed_at =
             if waiter.leaves { self.wait_for_turn(&queue, &waiter).await? } else { waiter.written };
         waiter.leaves = false;
         Ok(Held { key, lease, created: waiter.created, confirmed_at })
+    }
+
+    /// Writes the caller's key, or returns `None` if a comparison fails. The write runs in a task, so that the key is
+    /// cleaned up even if the call is cancelled while the write is in flight.
+    async fn enqueue(
+        &self,
+        queue: &Queue,
+        put: &PutRequest,
+        compare: Vec<Compare>,
+    ) -> Result<Option<Waiter>, Error> {
+        let (sender, enqueued) = oneshot::channel();
+        let enqueue = Waiter::new(self, &put.key).enqueue(queue.clone(), put.clone(), compare);
+        self.0.executor.spawn(async move { drop(sender.send(enqueue.await)) });
+        enqueued.await.map_err(|_| Error::Stopped)?
     }
 
     /// Finds a key that was the first of its queue when it was last written. No cancelled call can delete such a key, so
@@ -92,29 +110,53 @@ impl Node {
     async fn wait_for_turn(&self, queue: &Queue, waiter: &Waiter) -> Result<i64, Error> {
         let own = (Key::from(&waiter.key[..]), waiter.created);
         loop {
+            self.wait_for_previous(queue, &own).await?;
+            // Without this quorum round, a lagging member could return a lock whose lease has long expired.
             self.sync().await?;
-            let copy = queue.clone();
-            let wanted = own.clone();
-            let turn = self.read_range(queue.range(), move |view| {
-                (view.revision, written_at(view, &wanted), copy.before(view, wanted.1))
-            });
-            let (mut revision, written, previous) = turn.await?;
-            let previous = match (written.ok_or(Error::SessionExpired)?, previous) {
-                (_, Some(previous)) => previous,
+            let Place { revision, written, previous } = self.find_place(queue, &own).await?;
+            match (written.ok_or(Error::SessionExpired)?, previous) {
+                (_, Some(_)) => {}
                 (written, None) if written == waiter.written => return Ok(revision),
                 (_, None) => return waiter.take_back().await,
-            };
-            let keys = [&own, &previous].map(|(key, _)| KeyRange::new(key, &[]));
-            let mut waits = true;
-            while waits {
-                self.0.replica.wait_for_change(&keys, revision).await?;
-                let both_exist = |view: View<'_>| {
-                    written_at(view, &own).and(written_at(view, &previous)).is_some()
-                };
-                (revision, waits) = self.read(|view, _| (view.revision, both_exist(view))).await?;
             }
         }
     }
+
+    /// Waits while this member has both the caller's key and the key before it. A stale read only prolongs the wait
+    /// until the member catches up, so this needs no quorum round.
+    async fn wait_for_previous(&self, queue: &Queue, own: &(Key, i64)) -> Result<(), Error> {
+        let Place { mut revision, written, previous } = self.find_place(queue, own).await?;
+        let Some(previous) = written.and(previous) else { return Ok(()) };
+        let keys = [own, &previous].map(|(key, _)| KeyRange::new(key, &[]));
+        let mut waits = true;
+        while waits {
+            self.0.replica.wait_for_change(&keys, revision).await?;
+            let both_exist =
+                |view: View<'_>| written_at(view, own).and(written_at(view, &previous)).is_some();
+            (revision, waits) = self.read(|view, _| (view.revision, both_exist(view))).await?;
+        }
+        Ok(())
+    }
+
+    async fn find_place(&self, queue: &Queue, own: &(Key, i64)) -> Result<Place, Error> {
+        let copy = queue.clone();
+        let own = own.clone();
+        let place = self.read_range(queue.range(), move |view| Place {
+            revision: view.revision,
+            written: written_at(view, &own),
+            previous: copy.before(view, own.1),
+        });
+        place.await
+    }
+}
+
+/// Where a key stands in its queue at one revision.
+struct Place {
+    revision: i64,
+    /// The revision of the key's last write, if the key exists.
+    written: Option<i64>,
+    /// The key before it, with its create revision.
+    previous: Option<(Key, i64)>,
 }
 
 /// The first key of a queue.
@@ -180,7 +222,8 @@ impl Waiter {
         mut self,
         Queue { start, end }: Queue,
         put: PutRequest,
-    ) -> Result<Self, Error> {
+        compare: Vec<Compare>,
+    ) -> Result<Option<Self>, Error> {
         let mut first = RangeRequest {
             key: start,
             range_end: end,
@@ -191,7 +234,10 @@ impl Waiter {
         first.set_sort_target(SortTarget::Create);
         first.set_sort_order(SortOrder::Ascend);
         let success = vec![Request::RequestPut(put).into(), Request::RequestRange(first).into()];
-        let response = self.node.txn(TxnRequest { success, ..TxnRequest::default() }).await?;
+        let response = self.node.txn(TxnRequest { compare, success, failure: Vec::new() }).await?;
+        if !response.succeeded {
+            return Ok(None);
+        }
         let responses = Vec::from_iter(response.responses.into_iter().filter_map(|it| it.response));
         let [Response::ResponsePut(put), Response::ResponseRange(first)] = &responses[..] else {
             unreachable!("each operation has its response")
@@ -200,7 +246,7 @@ impl Waiter {
         self.created =
             put.prev_kv.as_ref().map_or(self.written, |previous| previous.create_revision);
         self.leaves = first.kvs[0].key != self.key;
-        Ok(self)
+        Ok(Some(self))
     }
 
     /// Writes the key again, so that a later call that is cancelled cannot delete the lock.

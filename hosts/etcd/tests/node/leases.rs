@@ -8,7 +8,7 @@ use lessor_etcd::proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseTimeToLiveReq
 
 #[tokio::test(start_paused = true)]
 async fn delayed_keep_alive_ttl() {
-    let node = crate::runtimes::node().await;
+    let node = crate::setup::node().await;
     for stalls in [1, 9] {
         let mut renew = pin!(node.keep_alive(LeaseKeepAliveRequest { id: 1 }));
         let mut polls = 0;

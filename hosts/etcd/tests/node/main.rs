@@ -2,5 +2,7 @@
 
 mod generated;
 mod leases;
+mod locks;
 mod runtimes;
+mod setup;
 mod spawnable;

@@ -4,39 +4,16 @@
 
 use std::time::Duration;
 
-use lessor::backend::RedbBackend;
-use lessor::driver::{Driver, LocalLog, TokioRuntime};
-use lessor::redb::backends::InMemoryBackend;
-use lessor_etcd::proto::etcdserverpb::{LeaseGrantRequest, RangeRequest};
-use lessor_etcd::proto::v3lockpb::LockRequest;
-use lessor_etcd::{KeyStore, Node, Replica, Settings, with_tables};
+use lessor_etcd::Node;
+use lessor_etcd::proto::etcdserverpb::RangeRequest;
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::yield_now;
 use tokio::time::sleep;
 
+use crate::setup::{lock, node};
+
 fn runtime() -> Runtime {
     Builder::new_current_thread().enable_time().start_paused(true).build().unwrap()
-}
-
-fn lock(lease: i64) -> LockRequest {
-    LockRequest { name: "lock".into(), lease }
-}
-
-/// A node with the leases 1 and 2, of which 1 holds the lock.
-pub(crate) async fn node() -> Node {
-    let replica = Replica::new();
-    let config = lessor::Config::default();
-    let store = with_tables(RedbBackend::with_storage(InMemoryBackend::new()).unwrap());
-    let store = KeyStore::new(store, replica.clone());
-    let (handle, driver) =
-        Driver::open(&config, TokioRuntime::new(), store, LocalLog::new()).await.unwrap();
-    tokio::spawn(driver.run());
-    let node = Node::new(handle, replica, Settings::default());
-    for id in [1, 2] {
-        node.grant(LeaseGrantRequest { id, ttl: 86_400 }).await.unwrap();
-    }
-    node.lock(lock(1)).await.unwrap();
-    node
 }
 
 /// The number of keys, once the runtime is idle.
