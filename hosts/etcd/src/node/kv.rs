@@ -88,7 +88,7 @@ impl Node {
     /// missed no event.
     pub async fn compact_automatically(&self, revision: i64) -> Result<(), Error> {
         let kind = Kind::Compact(CompactionRequest { revision, physical: false });
-        self.send(Command { automatic: true, ..self.command(kind) }).await.map(drop)
+        self.send(Command { automatic: true, ..self.command(kind) }, || false).await.map(drop)
     }
 
     /// Hashes this member's keys and history up to a revision. Members with the same compaction have the same hash.

@@ -15,10 +15,14 @@ use crate::proto::etcdserverpb::response_op::Response;
 use crate::proto::etcdserverpb::{
     Compare, DeleteRangeRequest, LeaseGrantRequest, PutRequest, RangeRequest, TxnRequest,
 };
+use crate::proto::store::command::Kind;
 use crate::proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 
 impl Node {
     /// Waits for a lock. Dropping the future removes the caller from the queue.
+    ///
+    /// If the lock is free and the caller's write is already in flight, the lease gets the lock all the same, as in etcd.
+    /// Call again with that lease, or revoke it.
     pub async fn lock(&self, request: LockRequest) -> Result<LockResponse, Error> {
         let held = self.acquire(&request.name, request.lease, Vec::new()).await?;
         Ok(LockResponse { header: self.header_at(held.confirmed_at), key: held.key })
@@ -46,13 +50,13 @@ impl Node {
             PutRequest { key: key.clone(), value, lease, prev_kv: true, ..PutRequest::default() };
         // The write itself detects a repeated call. A read before it would cost every call a quorum round.
         let is_absent = equals(&key, CompareTarget::Create, TargetUnion::CreateRevision(0));
-        let mut waiter = match self.enqueue(&queue, &put, vec![is_absent]).await? {
+        let mut waiter = match self.join_queue(&queue, &put, vec![is_absent]).await? {
             Some(waiter) => waiter,
             None => {
                 if let Some(held) = self.find_held(&queue, &key, &put.value).await? {
                     return Ok(held);
                 }
-                let waiter = self.enqueue(&queue, &put, Vec::new()).await?;
+                let waiter = self.join_queue(&queue, &put, Vec::new()).await?;
                 waiter.expect("a transaction without comparisons succeeds")
             }
         };
@@ -63,16 +67,22 @@ impl Node {
     }
 
     /// Writes the caller's key, or returns `None` if a comparison fails. The write runs in a task, so that the key is
-    /// cleaned up even if the call is cancelled while the write is in flight.
-    async fn enqueue(
+    /// cleaned up even if the call is cancelled while the write is in flight. A call that is cancelled earlier, such as
+    /// during an election, writes nothing.
+    async fn join_queue(
         &self,
         queue: &Queue,
         put: &PutRequest,
         compare: Vec<Compare>,
     ) -> Result<Option<Waiter>, Error> {
         let (sender, enqueued) = oneshot::channel();
-        let enqueue = Waiter::new(self, &put.key).enqueue(queue.clone(), put.clone(), compare);
-        self.0.executor.spawn(async move { drop(sender.send(enqueue.await)) });
+        let waiter = Waiter::new(self, &put.key);
+        let queue = queue.clone();
+        let put = put.clone();
+        self.0.executor.spawn(async move {
+            let result = waiter.enqueue(queue, put, compare, || sender.is_closed()).await;
+            drop(sender.send(result));
+        });
         enqueued.await.map_err(|_| Error::Stopped)?
     }
 
@@ -223,6 +233,7 @@ impl Waiter {
         Queue { start, end }: Queue,
         put: PutRequest,
         compare: Vec<Compare>,
+        is_cancelled: impl Fn() -> bool,
     ) -> Result<Option<Self>, Error> {
         let mut first = RangeRequest {
             key: start,
@@ -234,7 +245,8 @@ impl Waiter {
         first.set_sort_target(SortTarget::Create);
         first.set_sort_order(SortOrder::Ascend);
         let success = vec![Request::RequestPut(put).into(), Request::RequestRange(first).into()];
-        let response = self.node.txn(TxnRequest { compare, success, failure: Vec::new() }).await?;
+        let txn = Kind::Txn(TxnRequest { compare, success, failure: Vec::new() });
+        let response = self.node.propose_unless(txn, is_cancelled).await?;
         if !response.succeeded {
             return Ok(None);
         }

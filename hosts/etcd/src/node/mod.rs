@@ -238,16 +238,32 @@ impl Node {
     }
 
     async fn propose(&self, kind: Kind) -> Result<TxnResponse, Error> {
+        self.propose_unless(kind, || false).await
+    }
+
+    /// Starts no attempt once `is_cancelled` returns true, but awaits the outcome of one that is in flight.
+    async fn propose_unless(
+        &self,
+        kind: Kind,
+        is_cancelled: impl Fn() -> bool,
+    ) -> Result<TxnResponse, Error> {
         if kind.encoded_len() > self.limits().request_bytes {
             return Err(Error::RequestTooLarge);
         }
-        self.send(self.command(kind)).await
+        self.send(self.command(kind), is_cancelled).await
     }
 
-    async fn send(&self, command: Command) -> Result<TxnResponse, Error> {
+    async fn send(
+        &self,
+        command: Command,
+        is_cancelled: impl Fn() -> bool,
+    ) -> Result<TxnResponse, Error> {
         let command = || HostCommand { payload: command.encode_to_vec(), ..HostCommand::default() };
-        let replied =
-            self.retry_write(|handle| async move { handle.host(command()).await }).await?;
+        let is_cancelled = &is_cancelled;
+        let attempt = |handle: Arc<Handle>| async move {
+            if is_cancelled() { Ok(None) } else { handle.host(command()).await.map(Some) }
+        };
+        let replied = self.retry_write(attempt).await?.ok_or(Error::Stopped)?;
         // As in etcd, wait until this member has applied the write, so that it can serve it without its peers. A member
         // that already lags, as with a hung disk, does not wait, and so still forwards writes.
         if self.0.replica.applied().0 >= self.0.revealed_index.load(Ordering::Relaxed) {

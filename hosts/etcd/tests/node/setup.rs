@@ -3,7 +3,7 @@
 use std::sync::mpsc::{Receiver, Sender, channel};
 
 use lessor::backend::RedbBackend;
-use lessor::driver::{Driver, LocalLog, Observer, TokioRuntime};
+use lessor::driver::{Driver, Handle, LocalLog, Observer, TokioRuntime};
 use lessor::redb::backends::InMemoryBackend;
 use lessor::{Instant, Member, MemberInput, Output};
 use lessor_etcd::proto::etcdserverpb::LeaseGrantRequest;
@@ -14,13 +14,19 @@ pub(crate) fn lock(lease: i64) -> LockRequest {
     LockRequest { name: "lock".into(), lease }
 }
 
-/// A node with the leases 1 and 2, of which 1 holds the lock.
-pub(crate) async fn node() -> Node {
-    observed_node().await.0
+pub(crate) struct Setup {
+    /// A node with the leases 1 and 2, of which 1 holds the lock.
+    pub(crate) node: Node,
+    pub(crate) handle: Handle,
+    /// The engine's quorum rounds since the setup.
+    pub(crate) rounds: Receiver<Round>,
 }
 
-/// Like [`node`], and reports the engine's later quorum rounds.
-pub(crate) async fn observed_node() -> (Node, Receiver<Round>) {
+pub(crate) async fn node() -> Node {
+    setup().await.node
+}
+
+pub(crate) async fn setup() -> Setup {
     let replica = Replica::new();
     let config = lessor::Config::default();
     let store = with_tables(RedbBackend::with_storage(InMemoryBackend::new()).unwrap());
@@ -29,14 +35,14 @@ pub(crate) async fn observed_node() -> (Node, Receiver<Round>) {
         Driver::open(&config, TokioRuntime::new(), store, LocalLog::new()).await.unwrap();
     let (sender, rounds) = channel();
     tokio::spawn(driver.observe(RoundObserver(sender)).run());
-    let node = Node::new(handle, replica, Settings::default());
+    let node = Node::new(handle.clone(), replica, Settings::default());
     for id in [1, 2] {
         node.grant(LeaseGrantRequest { id, ttl: 86_400 }).await.unwrap();
     }
     node.lock(lock(1)).await.unwrap();
     node.sync().await.unwrap();
     rounds.try_iter().for_each(drop);
-    (node, rounds)
+    Setup { node, handle, rounds }
 }
 
 /// A request to the log that would need a quorum in a cluster.
