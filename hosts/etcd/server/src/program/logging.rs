@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use tracing::field::Field;
 use tracing::{Event, Level, Subscriber, warn};
-use tracing_subscriber::filter::{LevelFilter, Targets};
+use tracing_subscriber::filter::{Targets, filter_fn};
 use tracing_subscriber::fmt::writer::{BoxMakeWriter, MakeWriterExt as _};
 use tracing_subscriber::layer::{Context, SubscriberExt as _};
 use tracing_subscriber::util::SubscriberInitExt as _;
@@ -22,8 +22,14 @@ pub(crate) fn install(level: Level, outputs: &[String]) -> Result<Vec<LogQueue>,
         .with_writer(writer.expect("it has a default"))
         .with_target(false)
         .with_ansi(false);
+    // The engine enters its span at every poll, which slows each request. That span only names the member, and a
+    // server has just one.
+    let shows_spans = level >= Level::DEBUG;
+    let filter = filter_fn(move |metadata| {
+        *metadata.level() <= level && (shows_spans || !metadata.is_span())
+    });
     tracing_subscriber::registry()
-        .with(text.with_filter(LevelFilter::from_level(level)))
+        .with(text.with_filter(filter.with_max_level_hint(level)))
         .with(BadAuthority.with_filter(Targets::new().with_target("h2::server", Level::DEBUG)))
         .init();
     Ok(queues)

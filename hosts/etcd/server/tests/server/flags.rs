@@ -136,3 +136,12 @@ async fn later_list_wins() {
     server.spawn().ready().await;
     assert_eq!(server.http("GET /livez", "").await.0, 200);
 }
+
+#[tokio::test]
+async fn only_debug_logs_have_spans() {
+    for (level, has_span) in [("info", false), ("debug", true)] {
+        let server = Server::start(&format!("--log-level {level}")).await;
+        let line = server.logged("role changed").await;
+        assert_eq!(line.contains("member{"), has_span, "{line}");
+    }
+}
