@@ -24,6 +24,8 @@ lessor::define_knobs! {
     REMOVED_ROWS = 1_024, least 1;
     /// How many bytes a deferred commit may touch, and how many bytes of rows may wait for a flush.
     DEFERRED_BYTES = 512 << 10, least 1;
+    /// How many successful Lock and Campaign calls a node remembers, so that a repeat of one writes nothing.
+    RETURNED_LOCKS = 4_096, least 1;
 }
 
 /// The limits beyond which a request is refused. Only a simulation whose clients expect that can lower them.

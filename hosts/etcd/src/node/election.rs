@@ -16,8 +16,7 @@ use crate::proto::v3electionpb::{
 };
 
 impl Node {
-    /// Waits until the caller is elected. Dropping the future withdraws the candidacy, with the exception that
-    /// [`lock`](Self::lock) describes.
+    /// Waits until the caller is elected. Dropping the future withdraws the candidacy.
     pub async fn campaign(&self, request: CampaignRequest) -> Result<CampaignResponse, Error> {
         let held = self.acquire(&request.name, request.lease, request.value).await?;
         let leader =

@@ -21,8 +21,8 @@ use crate::proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockRes
 impl Node {
     /// Waits for a lock. Dropping the future removes the caller from the queue.
     ///
-    /// If the lock is free and the caller's write is already in flight, the lease gets the lock all the same, as in etcd.
-    /// Call again with that lease, or revoke it.
+    /// Calls with one lease share a key. It stays if a repeated call has found it first in the queue, because that call cannot
+    /// tell whether an earlier one has returned the lock.
     pub async fn lock(&self, request: LockRequest) -> Result<LockResponse, Error> {
         let held = self.acquire(&request.name, request.lease, Vec::new()).await?;
         Ok(LockResponse { header: self.header_at(held.confirmed_at), key: held.key })
@@ -46,65 +46,56 @@ impl Node {
         let queue = Queue::new(name);
         let sign = if lease < 0 { "-" } else { "" };
         let key = [&queue.start, format!("{sign}{:x}", lease.unsigned_abs()).as_bytes()].concat();
-        let put =
-            PutRequest { key: key.clone(), value, lease, prev_kv: true, ..PutRequest::default() };
-        // The write itself detects a repeated call. A read before it would cost every call a quorum round.
-        let is_absent = equals(&key, CompareTarget::Create, TargetUnion::CreateRevision(0));
-        let mut waiter = match self.join_queue(&queue, &put, vec![is_absent]).await? {
-            Some(waiter) => waiter,
-            None => {
-                if let Some(held) = self.find_held(&queue, &key, &put.value).await? {
-                    return Ok(held);
-                }
-                let waiter = self.join_queue(&queue, &put, Vec::new()).await?;
-                waiter.expect("a transaction without comparisons succeeds")
+        let put = PutRequest { key, value, lease, prev_kv: true, ..PutRequest::default() };
+        // The first read may be stale. It spares a call that is not a repeat the quorum round.
+        if self.find_held(&queue, &put).await?.is_some() {
+            self.sync().await?;
+            if let Some(held) = self.find_held(&queue, &put).await? {
+                return Ok(held);
             }
+        }
+        let mut waiter = self.join_queue(&queue, put).await?;
+        let confirmed_at = match waiter.standing {
+            Standing::Queued => self.wait_for_turn(&queue, &mut waiter).await?,
+            Standing::First | Standing::Settled => waiter.written,
         };
-        let confirmed_at =
-            if waiter.leaves { self.wait_for_turn(&queue, &waiter).await? } else { waiter.written };
-        waiter.leaves = false;
-        Ok(Held { key, lease, created: waiter.created, confirmed_at })
+        waiter.standing = Standing::Settled;
+        self.0.returned_locks.insert(waiter.written);
+        Ok(Held { key: waiter.key.clone(), lease, created: waiter.created, confirmed_at })
     }
 
-    /// Writes the caller's key, or returns `None` if a comparison fails. The write runs in a task, so that the key is
-    /// cleaned up even if the call is cancelled while the write is in flight. A call that is cancelled earlier, such as
-    /// during an election, writes nothing.
-    async fn join_queue(
-        &self,
-        queue: &Queue,
-        put: &PutRequest,
-        compare: Vec<Compare>,
-    ) -> Result<Option<Waiter>, Error> {
+    /// Writes the caller's key. The write runs in a task, so that the key is cleaned up even if the call is cancelled
+    /// while the write is in flight. A call that is cancelled earlier, such as during an election, writes nothing.
+    async fn join_queue(&self, queue: &Queue, put: PutRequest) -> Result<Waiter, Error> {
         let (sender, enqueued) = oneshot::channel();
         let waiter = Waiter::new(self, &put.key);
         let queue = queue.clone();
-        let put = put.clone();
         self.0.executor.spawn(async move {
-            let result = waiter.enqueue(queue, put, compare, || sender.is_closed()).await;
+            let result = waiter.enqueue(queue, put, || sender.is_closed()).await;
             drop(sender.send(result));
         });
         enqueued.await.map_err(|_| Error::Stopped)?
     }
 
-    /// Finds a key that was the first of its queue when it was last written. No cancelled call can delete such a key, so
-    /// a repeated call need not write it again.
-    async fn find_held(
-        &self,
-        queue: &Queue,
-        key: &[u8],
-        value: &[u8],
-    ) -> Result<Option<Held>, Error> {
-        self.sync().await?;
-        let own = Key::from(key);
+    /// Reads the local replica, and returns the lock if a repeated call need not write it again. That requires that the
+    /// last writer of the key is [settled](Standing::Settled), because only a write stops that call's clean-up.
+    async fn find_held(&self, queue: &Queue, put: &PutRequest) -> Result<Option<Held>, Error> {
+        let own = Key::from(&put.key[..]);
         let found = self.read(|view, _| Some((view.revision, view.get(&own)?.to_proto(&own))));
-        let Some((confirmed_at, kv)) = found.await?.filter(|(_, kv)| kv.value == value) else {
+        let found = found.await?.filter(|(_, kv)| kv.value == put.value && kv.lease == put.lease);
+        let Some((confirmed_at, kv)) = found else { return Ok(None) };
+        let first_at = if self.0.returned_locks.contains(kv.mod_revision) {
+            confirmed_at
+        } else if kv.version > 1 {
+            kv.mod_revision
+        } else {
             return Ok(None);
         };
         let copy = queue.clone();
         let was_first = self.read_range(queue.range(), move |view| {
-            let then = View { revision: kv.mod_revision, ..view };
+            let then = View { revision: first_at, ..view };
             then.revision >= view.history.compacted()
-                && copy.before(then, kv.create_revision).is_none()
+                && copy.first(then).is_some_and(|(first, _)| *first == own)
         });
         let held = Held { key: kv.key, lease: kv.lease, created: kv.create_revision, confirmed_at };
         Ok(was_first.await?.then_some(held))
@@ -117,7 +108,7 @@ impl Node {
     }
 
     /// Returns a revision at which the waiter's key is the first.
-    async fn wait_for_turn(&self, queue: &Queue, waiter: &Waiter) -> Result<i64, Error> {
+    async fn wait_for_turn(&self, queue: &Queue, waiter: &mut Waiter) -> Result<i64, Error> {
         let own = (Key::from(&waiter.key[..]), waiter.created);
         loop {
             self.wait_for_previous(queue, &own).await?;
@@ -217,24 +208,40 @@ struct Waiter {
     key: Vec<u8>,
     created: i64,
     written: i64,
-    /// Whether to delete the key on drop. A key that was first in its queue when it was written stays, since another
-    /// call may have returned it to a client.
-    leaves: bool,
+    standing: Standing,
+}
+
+/// Decides whether a call must wait, and whether it deletes its key when it is dropped. Other members infer this from the
+/// key's history, so all releases must agree on when a call is settled.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Standing {
+    /// The call has written its key behind another.
+    Queued,
+    /// The call has created the only key of its queue.
+    First,
+    /// The call deletes nothing. It has not written its key, has returned it, or has rewritten the first key of the
+    /// queue, which an earlier call may have returned.
+    Settled,
 }
 
 impl Waiter {
     fn new(node: &Node, key: &[u8]) -> Self {
         node.0.waiters.fetch_add(1, Ordering::Relaxed);
-        Self { node: node.clone(), key: key.to_vec(), created: 0, written: 0, leaves: false }
+        Self {
+            node: node.clone(),
+            key: key.to_vec(),
+            created: 0,
+            written: 0,
+            standing: Standing::Settled,
+        }
     }
 
     async fn enqueue(
         mut self,
         Queue { start, end }: Queue,
         put: PutRequest,
-        compare: Vec<Compare>,
         is_cancelled: impl Fn() -> bool,
-    ) -> Result<Option<Self>, Error> {
+    ) -> Result<Self, Error> {
         let mut first = RangeRequest {
             key: start,
             range_end: end,
@@ -245,11 +252,8 @@ impl Waiter {
         first.set_sort_target(SortTarget::Create);
         first.set_sort_order(SortOrder::Ascend);
         let success = vec![Request::RequestPut(put).into(), Request::RequestRange(first).into()];
-        let txn = Kind::Txn(TxnRequest { compare, success, failure: Vec::new() });
+        let txn = Kind::Txn(TxnRequest { success, ..TxnRequest::default() });
         let response = self.node.propose_unless(txn, is_cancelled).await?;
-        if !response.succeeded {
-            return Ok(None);
-        }
         let responses = Vec::from_iter(response.responses.into_iter().filter_map(|it| it.response));
         let [Response::ResponsePut(put), Response::ResponseRange(first)] = &responses[..] else {
             unreachable!("each operation has its response")
@@ -257,12 +261,18 @@ impl Waiter {
         self.written = response.header.unwrap_or_default().revision;
         self.created =
             put.prev_kv.as_ref().map_or(self.written, |previous| previous.create_revision);
-        self.leaves = first.kvs[0].key != self.key;
-        Ok(Some(self))
+        self.standing = if first.kvs[0].key != self.key {
+            Standing::Queued
+        } else if put.prev_kv.is_none() {
+            Standing::First
+        } else {
+            Standing::Settled
+        };
+        Ok(self)
     }
 
     /// Writes the key again, so that a later call that is cancelled cannot delete the lock.
-    async fn take_back(&self) -> Result<i64, Error> {
+    async fn take_back(&mut self) -> Result<i64, Error> {
         let put = PutRequest {
             key: self.key.clone(),
             ignore_value: true,
@@ -275,17 +285,15 @@ impl Waiter {
             .node
             .txn(TxnRequest { compare: vec![exists], ..Request::RequestPut(put).into() })
             .await?;
-        response
-            .header
-            .filter(|_| response.succeeded)
-            .map(|header| header.revision)
-            .ok_or(Error::SessionExpired)
+        let header = response.header.filter(|_| response.succeeded);
+        self.written = header.ok_or(Error::SessionExpired)?.revision;
+        Ok(self.written)
     }
 }
 
 impl Drop for Waiter {
     fn drop(&mut self) {
-        if !self.leaves {
+        if self.standing == Standing::Settled {
             self.node.0.waiters.fetch_sub(1, Ordering::Relaxed);
             return;
         }

@@ -12,6 +12,7 @@ use tokio::sync::Semaphore;
 
 pub use self::cluster::Usage;
 use self::restart::RestartableHandle;
+use self::returned_locks::ReturnedLocks;
 use crate::key_space::{Budget, KeyRange, KeySpace, READ_INDEX, View};
 use crate::proto::etcdserverpb::{ResponseHeader, TxnResponse};
 use crate::proto::store::command::Kind;
@@ -25,6 +26,7 @@ mod lease;
 mod lock;
 mod native;
 mod restart;
+mod returned_locks;
 mod watch;
 
 /// The settings of a [`Node`].
@@ -82,6 +84,7 @@ struct Shared {
     blocking_reads: Arc<Semaphore>,
     /// Lock and campaign calls whose key may still need a clean-up.
     waiters: AtomicUsize,
+    returned_locks: ReturnedLocks,
 }
 
 impl Node {
@@ -96,18 +99,18 @@ impl Node {
     #[must_use]
     pub fn new(handle: Handle, replica: Replica, settings: Settings) -> Self {
         let blocking_reads = Arc::new(Semaphore::new(settings.blocking_reads));
-        let (term, has_synced, revealed_index, revealed_revision, waiters) = Default::default();
         Self(Arc::new(Shared {
             executor: handle.executor().pinned(),
             handle: RestartableHandle::new(handle),
             replica,
             settings,
-            term,
-            has_synced,
-            revealed_index,
-            revealed_revision,
+            term: AtomicU64::new(0),
+            has_synced: AtomicBool::new(false),
+            revealed_index: AtomicU64::new(0),
+            revealed_revision: AtomicI64::new(0),
             blocking_reads,
-            waiters,
+            waiters: AtomicUsize::new(0),
+            returned_locks: ReturnedLocks::default(),
         }))
     }
 

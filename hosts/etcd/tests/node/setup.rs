@@ -17,7 +17,10 @@ pub(crate) fn lock(lease: i64) -> LockRequest {
 pub(crate) struct Setup {
     /// A node with the leases 1 and 2, of which 1 holds the lock.
     pub(crate) node: Node,
+    /// A second node on the same engine. Like another member, it knows nothing of the calls to `node`.
+    pub(crate) peer: Node,
     pub(crate) handle: Handle,
+    pub(crate) replica: Replica,
     /// The engine's quorum rounds since the setup.
     pub(crate) rounds: Receiver<Round>,
 }
@@ -35,14 +38,15 @@ pub(crate) async fn setup() -> Setup {
         Driver::open(&config, TokioRuntime::new(), store, LocalLog::new()).await.unwrap();
     let (sender, rounds) = channel();
     tokio::spawn(driver.observe(RoundObserver(sender)).run());
-    let node = Node::new(handle.clone(), replica, Settings::default());
+    let node = Node::new(handle.clone(), replica.clone(), Settings::default());
+    let peer = Node::new(handle.clone(), replica.clone(), Settings::default());
     for id in [1, 2] {
         node.grant(LeaseGrantRequest { id, ttl: 86_400 }).await.unwrap();
     }
     node.lock(lock(1)).await.unwrap();
     node.sync().await.unwrap();
     rounds.try_iter().for_each(drop);
-    Setup { node, handle, rounds }
+    Setup { node, peer, handle, replica, rounds }
 }
 
 /// A request to the log that would need a quorum in a cluster.

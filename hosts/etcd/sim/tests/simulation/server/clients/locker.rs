@@ -1,10 +1,10 @@
 //! A client that contends for locks and elections. It may give up, call twice with one lease, use a stale leader key,
 //! or keep a lock until its lease ends.
 
-use futures_util::future::{join, join_all};
+use futures_util::future::{join, join_all, select};
 use lessor_etcd::proto::v3electionpb::LeaderKey;
 
-use crate::server::checkers::election::Acquired;
+use crate::server::checkers::election::{self, Acquired};
 use crate::server::client::Client;
 use crate::server::connection::Connection;
 
@@ -28,7 +28,9 @@ async fn contend(client: &Client) -> Option<()> {
         2..5 => connection.grant(-100 - client.below(1_000), 3).await?,
         _ => connection.grant(0, 3).await?,
     };
-    let held = if client.one_in(3) {
+    let held = if client.one_in(4) {
+        Box::pin(hedge(&connection, name, lease)).await?
+    } else if client.one_in(3) {
         let later = async {
             client.pause(300).await;
             acquire(&connection, name, lease).await
@@ -70,6 +72,22 @@ async fn contend(client: &Client) -> Option<()> {
         _ => connection.unlock(held.key.clone()).await,
     };
     if client.one_in(3) { connection.proclaim(leader()).await } else { None }
+}
+
+/// Repeats a Lock at any member as soon as its key is in the log, and cancels the slower call. The clean-up of that
+/// call then races with the response to the other.
+async fn hedge(connection: &Connection<'_>, name: &[u8], lease: i64) -> Option<Acquired> {
+    let client = connection.client;
+    let other = Connection::any(client).await;
+    let key = election::key(name, lease);
+    let repeat = async {
+        while client.model(|model| model.latest().get(&key).is_none()) {
+            client.pause(10).await;
+        }
+        other.lock(name, lease).await
+    };
+    let race = select(Box::pin(connection.lock(name, lease)), Box::pin(repeat));
+    client.executor().timeout(client.millis(4_000), race).await?.factor_first().0
 }
 
 async fn acquire(connection: &Connection<'_>, name: &[u8], lease: i64) -> Option<Acquired> {
