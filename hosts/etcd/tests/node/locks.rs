@@ -9,7 +9,7 @@ use lessor::driver::proxy::{Proxy, ProxyCall};
 use lessor_etcd::proto::etcdserverpb::{CompactionRequest, RangeRequest};
 use lessor_etcd::proto::v3lockpb::{LockRequest, UnlockRequest};
 use lessor_etcd::{Error, Node, Settings};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 use crate::setup::{Round, Setup, lock, node, setup};
 
@@ -122,7 +122,7 @@ async fn clean_up_backs_off() {
             Ok(handle.request(request).await.unwrap())
         };
         drop(responder.send(response));
-        Instant::now()
+        handle.executor().now()
     };
     relay(false).await;
     drop(call);
