@@ -283,7 +283,7 @@ impl Specification {
         for Proposal { term, sequence, command } in proposals {
             let deviates = |clause, expected| {
                 let actual = format!("the member proposed \"{command}\" in term {term}");
-                Err(Deviation::new(clause, expected, actual))
+                Err(Deviation::new(clause, expected, actual).about(first_lease(&command)))
             };
             if self.leadership.is_none_or(|leadership| leadership.term != term.0) {
                 return deviates(Clause::Proposal, "none in a term that it does not lead".into());
@@ -298,10 +298,7 @@ impl Specification {
                 && (!checkpoints.is_empty() || may_be_empty())
             {
                 if checkpoints.iter().any(|one| self.granting.values().any(|id| *id == one.id)) {
-                    return deviates(
-                        Clause::Checkpoint,
-                        "none while its grant is in flight".into(),
-                    );
+                    return deviates(Clause::Proposal, "none while its grant is in flight".into());
                 }
                 proposed.extend(checkpoints.iter().map(|one| (one.id, one.remaining)));
                 commands += 1;
@@ -348,9 +345,9 @@ impl Specification {
             };
             let actual = format!("the member proposed {}", describe(&proposed));
             let lease = first_difference(&checkpoints, &proposed).map(|(id, _)| id);
-            return Err(
-                Deviation::new(Clause::Checkpoint, describe(&checkpoints), actual).about(lease)
-            );
+            let is_due = checkpoints.iter().any(|(id, _)| Some(*id) == lease);
+            let clause = if is_due { Clause::Checkpoint } else { Clause::Proposal };
+            return Err(Deviation::new(clause, describe(&checkpoints), actual).about(lease));
         }
         if commands > most {
             let actual = format!("the member split its checkpoints into {commands} proposals");
@@ -586,6 +583,18 @@ fn quoted(answer: &Result<Response, RequestError>) -> String {
 fn unreported_wait(ticket: Ticket) -> Deviation {
     let actual = format!("the host was not told that request {} waits for a revoke", ticket.0);
     Deviation::new(Clause::Waits, "the output `Waits`", actual)
+}
+
+fn first_lease(command: &Command) -> Option<LeaseId> {
+    match command {
+        Command::Grant { id, .. }
+        | Command::Revoke { id }
+        | Command::Attach { id, .. }
+        | Command::Detach { id, .. }
+        | Command::Claim { id, .. } => Some(*id),
+        Command::Host(command) => command.lease,
+        Command::Checkpoint { checkpoints } => checkpoints.first().map(|checkpoint| checkpoint.id),
+    }
 }
 
 /// The first element that only one of the lists has.

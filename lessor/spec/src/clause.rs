@@ -42,11 +42,11 @@ macro_rules! clauses {
 clauses! {
     Answer "response" "a request gets the right response as soon as possible"
     Durable "durability" "a response waits until what it reports is durable, and for nothing else"
-    Proposal "proposal" "a member proposes what was requested or is due, in its own term and in order"
+    Proposal "proposal" "a member proposes exactly what was requested or is due, in its own term and in order"
     NewId "new-id" "a generated ID is new"
     Question "read-index" "a member confirms its leadership after each request, with one ReadIndex in flight"
     Expired "expiry" "leases expire when they are due, in order, within the rate and the retry interval"
-    Checkpoint "checkpoint" "a checkpoint is proposed after its interval, with the remaining ttl"
+    Checkpoint "checkpoint" "the remaining ttl is checkpointed after each interval and reset by a renew, in full batches"
     Deadline "deadline" "a deadline follows from the grant, the renews and the promotion"
     Waits "waiting-renew" "a member reports each renew that waits for a revoke"
     Role "role" "a member is primary from the barrier until it steps down"
