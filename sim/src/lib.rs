@@ -63,9 +63,12 @@ compile_error!(concat!(
 #[cfg(madsim)]
 #[cfg_attr(not(feature = "document-internals"), doc(hidden))]
 pub mod campaign;
+#[cfg(madsim)]
+mod cargo_config;
 #[cfg(all(madsim, not(lessor_sim_no_cli)))]
 mod cli;
 mod compat;
+mod debugger;
 pub mod env;
 pub mod fault;
 #[cfg_attr(not(feature = "document-internals"), doc(hidden))]

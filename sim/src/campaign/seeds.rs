@@ -282,14 +282,16 @@ pub fn fuzz(
 fn run(plan: &Plan, seed: u64, changed: Option<Scenario>) -> (Outcome, Scenario, Report, bool) {
     let begin = Instant::now();
     let guided = changed.is_some();
-    let scenario = changed.unwrap_or_else(|| plan.testbed.scenario(seed));
-    let report = plan.testbed.replay_for_verdict(&(&scenario).into(), &Options::default());
+    let script = changed.as_ref().map_or_else(|| plan.testbed.script(seed), Into::into);
+    let report = plan.testbed.replay_for_verdict(&script, &Options::default());
+    // Only the released callback needs this form.
+    let scenario = changed.unwrap_or_else(|| Scenario::from(&script));
     let mut outcome = Outcome { guided, ..Outcome::new(&report) };
     outcome.wall_us = u64::try_from(begin.elapsed().as_micros()).unwrap_or(u64::MAX);
     let verify = !outcome.fingerprint.is_empty() || (!guided && seed.is_multiple_of(VERIFIED));
     if verify {
         let again = if guided {
-            Ok(plan.testbed.replay(&scenario).trace.hash())
+            Ok(plan.testbed.replay_script(&script, &Options::default()).trace.hash())
         } else {
             elsewhere(&plan.testbed, &plan.program, seed, &[]).map(|there| there.hash)
         };

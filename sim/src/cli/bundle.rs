@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use zip::write::SimpleFileOptions;
 use zip::{ZipArchive, ZipWriter};
 
-use crate::record::picture::picture;
+use crate::record::picture::timeline;
 use crate::record::report::Report;
 
 use super::Tool;
@@ -63,7 +63,7 @@ pub(crate) fn run(tool: &Tool, args: &BundleArgs) -> u8 {
         path.display()
     ));
     let report = tool.testbed.replay_closely(&scenario);
-    let events = tool.testbed.events(&scenario, &report);
+    let explained = tool.testbed.explain(&scenario, &report);
     let about = About::of(tool, &report);
     // Line numbers appear in the trace, so the file is copied verbatim.
     let text = if as_seed(&args.what).is_some() {
@@ -74,7 +74,7 @@ pub(crate) fn run(tool: &Tool, args: &BundleArgs) -> u8 {
         fs::read_to_string(&args.what).ok()
     };
     let text = text.unwrap_or_else(|| scenario.to_toml());
-    let written = pack(&text, &report, &events, &about)
+    let written = pack(&text, &report, &explained, &about)
         .and_then(|bytes| fs::write(&path, bytes).map_err(|error| error.to_string()));
     if let Err(error) = written {
         print_error(&format!("{}: cannot write the bundle: {error}", path.display()));
@@ -127,7 +127,12 @@ impl About {
 }
 
 /// Builds the archive. The same run gives the same bytes.
-fn pack(scenario: &str, report: &Report, events: &str, about: &About) -> Result<Vec<u8>, String> {
+fn pack(
+    scenario: &str,
+    report: &Report,
+    explained: &Report,
+    about: &About,
+) -> Result<Vec<u8>, String> {
     let mut trace = String::new();
     for line in report.trace.lines() {
         trace.push_str(&line.to_string());
@@ -139,8 +144,8 @@ fn pack(scenario: &str, report: &Report, events: &str, about: &About) -> Result<
         (ABOUT, &*about),
         (SCENARIO, scenario),
         ("trace.txt", &trace),
-        ("events.jsonl", events),
-        ("timeline.html", &picture(events)),
+        ("events.jsonl", explained.events.as_deref().unwrap_or_default()),
+        ("timeline.html", &timeline(explained, &[])),
     ] {
         archive.start_file(name, SimpleFileOptions::DEFAULT).map_err(|error| error.to_string())?;
         archive.write_all(text.as_bytes()).map_err(|error| error.to_string())?;

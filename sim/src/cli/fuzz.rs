@@ -18,8 +18,8 @@ use crate::host::HANG_TIMEOUT;
 use crate::judge::{Property, Situation};
 use crate::model::text;
 use crate::record::basis::Basis;
-use crate::record::evidence::evidence;
-use crate::record::picture::picture;
+use crate::record::evidence::Evidence;
+use crate::record::picture::timeline;
 use crate::record::reach::Cell;
 use crate::record::report::{LIVENESS_MARKER, Report, Verdict};
 use crate::scenario::{FaultKind, Scenario};
@@ -142,7 +142,7 @@ fn plan(tool: &Tool, args: &FuzzArgs) -> Result<Plan, u8> {
         None => Some(SEEDS.min((u64::MAX - args.start).saturating_add(1))),
     };
     let mut testbed = tool.testbed.clone();
-    let command = tool.called.command.clone();
+    let command = tool.called.debug_command.as_ref().unwrap_or(&tool.called.command).clone();
     testbed.on_hang = Some(Arc::new(move |scenario, at| exit_on_hang(&command, scenario, at)));
     Ok(Plan {
         start: args.start,
@@ -265,16 +265,21 @@ pub(super) fn directory(outcome: &Outcome) -> PathBuf {
 /// Saves what is needed to inspect a failure, and to replay it after the generator has changed.
 fn save(tool: &Tool, outcome: &Outcome, scenario: &Scenario) {
     let report = tool.testbed.replay_closely(scenario);
-    keep(&directory(outcome), scenario, &report, &tool.testbed.events(scenario, &report));
+    keep(&directory(outcome), scenario, &report, &tool.testbed.explain(scenario, &report));
 }
 
-/// Writes a failed run's scenario, trace and timeline to a directory. Returns whether that
-/// succeeded.
-pub(super) fn keep(directory: &Path, scenario: &Scenario, report: &Report, events: &str) -> bool {
+/// Writes a failed run's scenario, the trace of `report` and the timeline of `explained` to a directory. Returns whether
+/// that succeeded.
+pub(super) fn keep(
+    directory: &Path,
+    scenario: &Scenario,
+    report: &Report,
+    explained: &Report,
+) -> bool {
     let written = std::fs::create_dir_all(directory)
         .and_then(|()| std::fs::write(directory.join(SCENARIO), scenario.to_toml()))
         .and_then(|()| std::fs::write(directory.join("trace.txt"), report.trace.to_string()))
-        .and_then(|()| std::fs::write(directory.join(TIMELINE), picture(events)));
+        .and_then(|()| std::fs::write(directory.join(TIMELINE), timeline(explained, &[])));
     if let Err(error) = &written {
         print_error(&format!("{}: cannot save the failure: {error}", directory.display()));
     }
@@ -301,9 +306,8 @@ fn summary(tool: &Tool, tally: &Tally) -> String {
             let _ = writeln!(text, "  {finding}");
         }
         let scenario = tally.scenario(&tool.testbed, first.seed);
-        let report = tool.testbed.replay_closely(&scenario);
-        let events = tool.testbed.events(&scenario, &report);
-        text.push_str(&evidence(&report, &events, "  | "));
+        let explained = tool.testbed.explain(&scenario, &tool.testbed.replay(&scenario));
+        text.push_str(&Evidence::of(&explained).to_text("  | "));
         let command = &tool.called.command;
         let name = name_of(&tool.called, first);
         let kept = format!("{FAILURES}/{fingerprint}/seed-{}", first.seed);

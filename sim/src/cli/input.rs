@@ -160,9 +160,7 @@ pub(crate) fn time(text: &str) -> Result<Duration, String> {
         "a time is a number of seconds, or a number with ms, s, m, h or d, such as 90, 1.5s or 10m"
             .to_owned()
     };
-    let bare = text.ends_with(|c: char| c.is_ascii_digit());
-    let text = if bare { format!("{text}s") } else { text.to_owned() };
-    crate::scenario::span(&text).ok_or_else(wrong)
+    crate::scenario::seconds_or_span(text).ok_or_else(wrong)
 }
 
 #[cfg(test)]

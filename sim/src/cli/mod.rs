@@ -6,6 +6,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 
+use crate::cargo_config::{self, DEBUG_BUILD};
 use crate::host::Testbed;
 use crate::model::shell;
 
@@ -25,6 +26,7 @@ use self::why::{WHY_HELP, WhyArgs};
 mod bugs;
 mod bundle;
 mod campaign_page;
+mod debug;
 mod determinism;
 mod diff;
 mod exhaust;
@@ -116,6 +118,8 @@ pub(crate) struct Tool {
 /// How users invoke this program, for suggested commands.
 struct Called {
     command: String,
+    /// The alias that runs the build for edits and debuggers, if the user has one.
+    debug_command: Option<String>,
     /// The arguments that must follow a seed to select the same scenario, such as `--log raft`.
     arguments: Vec<String>,
 }
@@ -151,7 +155,10 @@ impl Tool {
         let called = || shell::quote(&program.to_string_lossy());
         let command = testbed.command().map_or_else(called, ToOwned::to_owned);
         let arguments = testbed.arguments().to_vec();
-        Self { testbed, called: Called { command, arguments }, verbose: false }
+        let here = std::env::current_dir().unwrap_or_default();
+        let has_alias = command == COMMAND && cargo_config::defines(&here, "alias", DEBUG_BUILD);
+        let debug_command = has_alias.then(|| format!("cargo {DEBUG_BUILD}"));
+        Self { testbed, called: Called { command, debug_command, arguments }, verbose: false }
     }
 
     /// A fingerprint, preceded by its property's name if it has one.
@@ -265,6 +272,7 @@ Examples:
   cargo sim --json -                                   the results as JSON
   cargo sim fuzz --seeds 2000                          scenarios generated from seeds
   cargo sim replay 17                                  one of those, event by event
+  cargo sim replay 17 --break 12.5                     the same, stopped in gdb
   cargo sim replay 17 --scenario > seed-17.toml        the same as a scenario file
   cargo sim run seed-17.toml                           one scenario file
   cargo sim determinism                                does a seed always give the same trace?

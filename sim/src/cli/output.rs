@@ -179,7 +179,12 @@ pub(crate) fn next_steps(tool: &Tool, what: &str, kept: &str) -> String {
 /// every bisected commit.
 pub(crate) fn steps_after_shrink(tool: &Tool, what: &str, kept: &str) -> String {
     let command = &tool.called.command;
-    let why = to_paste("find the deciding event", &format!("{command} why {what}"));
+    let debug = tool.called.debug_command.as_ref().map(|command| {
+        let does = "replay it within seconds of an edit; add `--break violation` to stop in gdb";
+        to_paste(does, &format!("{command} replay {what}"))
+    });
+    let why = to_paste("find the deciding event", &format!("{command} why {what}"))
+        + &debug.unwrap_or_default();
     if !tool.verbose {
         return why;
     }

@@ -43,14 +43,19 @@ pub(super) fn run(args: &ReplayArgs) -> Result<u8, u8> {
     if let Some(focus) = closer(&options, &report) {
         (report, summary) = replay(&Options { focus, ..options })?;
     }
-    if let Some(detail) = targets.detail(args, &report, &[])? {
-        let (again, _) = replay(&Options { events: Some(detail), ..Options::default() })?;
-        report.events = again.events;
-    }
+    let events = targets.detail(args, &report, &[])?;
+    let explained = events.is_some().then(|| replay(&Options { events, ..Options::default() }));
+    let explained = explained.transpose()?.map(|(explained, _)| explained);
     drop(progress);
     let path = args.what.clone();
     let wall = start.elapsed();
-    Ok(targets.write(args, &Replayed { path, report, differs: None, wall }, &summary, ""))
+    Ok(targets.write(
+        args,
+        &Replayed { path, report, differs: None, wall },
+        explained.as_ref(),
+        &summary,
+        "",
+    ))
 }
 
 /// Rejects the options that apply only to scenarios: a recording has no seed, and its end is fixed.
@@ -58,6 +63,7 @@ fn reject_scenario_options(args: &ReplayArgs) -> Result<(), u8> {
     let given = [
         ("--seed", args.seed.is_some()),
         ("--scenario", args.scenario),
+        ("--break", args.breakpoint.is_some()),
         ("--until", args.until.is_some()),
         ("--tracing", args.tracing.is_some()),
     ];

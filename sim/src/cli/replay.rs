@@ -12,11 +12,14 @@ use serde_json::json;
 use crate::campaign::batch::Replayed;
 use crate::campaign::seeds::fingerprint;
 use crate::host::Options;
+use crate::judge::Subject;
+use crate::record::breakpoint::Breakpoint;
 use crate::record::events::Detail;
+use crate::record::evidence::Evidence;
 use crate::record::lanes::{View, lanes};
-use crate::record::picture::picture;
+use crate::record::picture::timeline;
 use crate::record::report::{Report, Verdict};
-use crate::record::trace::{Focus, Line, folded};
+use crate::record::trace::{Annotation, Focus, Line, folded};
 use crate::scenario::Herd;
 
 use super::input::{generate_or_load, seed, time};
@@ -29,7 +32,7 @@ use super::pager::print_paged;
 use super::progress::Progress;
 use super::recording;
 use super::run::record;
-use super::{Tool, bundle};
+use super::{Tool, bundle, debug};
 use crate::model::shell::quote_path;
 
 #[derive(Args)]
@@ -74,6 +77,13 @@ pub(crate) struct ReplayArgs {
     /// Stops at this virtual time, such as 12.5s, and skips the final checks
     #[arg(long, value_name = "TIME", value_parser = time, conflicts_with = "scenario")]
     pub(super) until: Option<Duration>,
+    /// Stops in gdb: before the `violation`, or before the first trace line from a time on that has a text, as in
+    /// '12.5 promote'
+    #[arg(long = "break", value_name = "violation|TIME [TEXT]", conflicts_with_all = ["scenario", "until", "json", "events", "html"])]
+    pub(super) breakpoint: Option<Breakpoint>,
+    /// The step of the breakpoint, which the process that starts the debugger has found
+    #[arg(long, hide = true, requires = "breakpoint")]
+    step: Option<u64>,
     /// Prints the log of the code under test to standard error, with virtual time and member; `--log LEVEL` does the
     /// same
     #[arg(long, value_name = "LEVEL", conflicts_with = "scenario")]
@@ -128,6 +138,9 @@ fn run_scenario(tool: &Tool, args: &ReplayArgs) -> Result<u8, u8> {
     if let Some(level) = args.tracing {
         log::start(level);
     }
+    if let Some(at) = &args.breakpoint {
+        return debug::run(tool, &(&scenario).into(), at, args.step);
+    }
     let running = Interrupt::default();
     running.begin(0, scenario.name.clone());
     let progress = Progress::begin("replays", Some(1), &running);
@@ -137,10 +150,10 @@ fn run_scenario(tool: &Tool, args: &ReplayArgs) -> Result<u8, u8> {
         let options = Options { focus, ..options };
         replayed = Replayed::with(&tool.testbed, &args.what, &scenario, &options);
     }
-    if let Some(detail) = targets.detail(args, &replayed.report, &scenario.herds)? {
+    let explained = targets.detail(args, &replayed.report, &scenario.herds)?.map(|detail| {
         let options = Options { events: Some(detail), until: args.until, ..Options::default() };
-        replayed.report.events = tool.testbed.replay_with(&scenario, &options).events;
-    }
+        tool.testbed.replay_with(&scenario, &options)
+    });
     drop(progress);
     let about = bundle::is_one(&args.what).then(|| bundle::read(&args.what)).and_then(Result::ok);
     let mut besides: Vec<_> =
@@ -152,7 +165,7 @@ fn run_scenario(tool: &Tool, args: &ReplayArgs) -> Result<u8, u8> {
     }
     let fails = !fingerprint(&replayed.report).is_empty();
     let next = if fails { next(tool, args, &scenario.name) } else { String::new() };
-    Ok(targets.write(args, &replayed, &besides, &next))
+    Ok(targets.write(args, &replayed, explained.as_ref(), &besides, &next))
 }
 
 /// The commands to suggest after a failure. The saved scenario's name differs from the input's.
@@ -209,14 +222,16 @@ impl Targets {
         })
     }
 
-    /// Selects the events to write for the run whose report is `first`. Returns `None` if no output needs events.
+    /// Selects the events to write for the run whose report is `first`. Returns `None` if neither an output nor
+    /// the evidence of a failure needs events.
     pub(super) fn detail(
         &self,
         args: &ReplayArgs,
         first: &Report,
         herds: &[Herd],
     ) -> Result<Option<Detail>, u8> {
-        if args.events.is_none() && args.html.is_none() && !args.lanes {
+        let prints_evidence = self.prints_text() && !fingerprint(first).is_empty();
+        if args.events.is_none() && args.html.is_none() && !args.lanes && !prints_evidence {
             return Ok(None);
         }
         let mut detail = Detail::of(first, herds);
@@ -238,27 +253,39 @@ impl Targets {
         Ok(Some(detail))
     }
 
-    /// Writes all outputs, and prints the text with these extra lines and the suggested commands.
+    fn prints_text(&self) -> bool {
+        self.json.leaves_stdout() && self.events.leaves_stdout()
+    }
+
+    /// Writes all outputs, and prints the text with these extra lines and the suggested commands. `explained` is the
+    /// replay with the [detail](Self::detail).
     pub(super) fn write(
         self,
         args: &ReplayArgs,
         replayed: &Replayed,
+        explained: Option<&Report>,
         besides: &[String],
         next: &str,
     ) -> u8 {
-        let events = replayed.report.events.as_deref().unwrap_or_default();
+        let events = explained.and_then(|report| report.events.as_deref()).unwrap_or_default();
         let lines = shown(args, replayed);
         let mut document = record(replayed);
         document["schema"] = json!(1);
         document["trace"] = json!(lines.iter().map(ToString::to_string).collect::<Vec<_>>());
-        let prints = self.json.leaves_stdout() && self.events.leaves_stdout();
+        let prints = self.prints_text();
         let code = self.json.write_json(replayed.verdict().code(), &document);
         let code = self.events.write(code, events);
-        let code = if args.html.is_some() { self.html.write(code, &picture(events)) } else { code };
+        let code = match explained.filter(|_| args.html.is_some()) {
+            Some(explained) => self.html.write(code, &timeline(explained, &[])),
+            None => code,
+        };
         if prints {
             let lanes = if args.lanes { lanes(events, view(args)) } else { String::new() };
             let lines = if args.lanes { &[][..] } else { &lines };
-            let text = lanes + &text(args, replayed, lines, besides, next);
+            let failed = explained.filter(|report| !fingerprint(report).is_empty());
+            let evidence = failed.map(|report| Evidence::of(report).to_text("  | "));
+            let ending = evidence.unwrap_or_default() + next;
+            let text = lanes + &text(args, replayed, lines, besides, &ending);
             if args.no_pager || args.json.is_some() { print(&text) } else { print_paged(&text) }
         }
         code
@@ -280,10 +307,9 @@ pub(super) fn focus(args: &ReplayArgs) -> Focus {
 
 /// The trace lines that pass the arguments' filters.
 fn shown<'r>(args: &ReplayArgs, replayed: &'r Replayed) -> Vec<&'r Line> {
-    let of_lease = |line: &Line| {
-        args.lease.is_empty()
-            || line.is_general()
-            || args.lease.iter().any(|lease| line.names(*lease))
+    let leases = Vec::from_iter(args.lease.iter().copied().map(Subject::Lease));
+    let of_lease = |(line, note): &(&Line, &Annotation)| {
+        leases.is_empty() || line.is_general() || note.tag.names_any(&leases)
     };
     let of_member = |line: &Line| match line.member {
         _ if args.member.is_empty() => true,
@@ -299,9 +325,9 @@ fn shown<'r>(args: &ReplayArgs, replayed: &'r Replayed) -> Vec<&'r Line> {
     let of_kind = |line: &Line| {
         args.kind.is_empty() || args.kind.iter().any(|kind| resolve_kind(kind) == line.kind)
     };
-    let lines = replayed.report.trace.lines().iter();
+    let lines = replayed.report.trace.annotated().filter(of_lease).map(|(line, _)| line);
     let lines = lines.filter(|line| in_time(line) && of_kind(line));
-    lines.filter(|line| of_lease(line) && of_member(line) && has_text(line)).collect()
+    lines.filter(|line| of_member(line) && has_text(line)).collect()
 }
 
 /// Maps the aliases that `--kind` accepts for compatibility to the kinds that the trace prints.
@@ -325,7 +351,7 @@ fn text(
     replayed: &Replayed,
     lines: &[&Line],
     besides: &[String],
-    next: &str,
+    ending: &str,
 ) -> String {
     let report = &replayed.report;
     let mut text = String::new();
@@ -356,7 +382,7 @@ fn text(
     for finding in replayed.findings() {
         let _ = writeln!(text, "  {finding}");
     }
-    format!("{text}{next}{}: {}{}\n", report.name, painted(verdict), caveats(report))
+    format!("{text}{ending}{}: {}{}\n", report.name, painted(verdict), caveats(report))
 }
 
 fn lease(text: &str) -> Result<LeaseId, String> {
@@ -374,6 +400,8 @@ Examples:
   cargo sim replay 17 --grep 'lease 7'                 the events that contain a text
   cargo sim replay 17 --from 30 --to 40 --kind role    the changes of role in ten seconds
   cargo sim replay 17 --until 31.5s --tracing debug    up to a time, with the members' logs
+  cargo sim replay 17 --break violation                in gdb, before the input that fails
+  cargo sim replay 17 --break '31.5 promote'           in gdb, before a line of the trace
   cargo sim replay 17 --lanes --from 30 --to 40        who led and what each lease had left, in a terminal
   cargo sim replay 17 --html 17.html                   the timeline, for a browser
   cargo sim replay 17 --events 17.jsonl                its events as data (docs/reference/events.md)
@@ -381,7 +409,7 @@ Examples:
   cargo sim replay seed-17.toml                        a scenario file
   cargo sim replay flight --html flight.html           what a real engine recorded (docs/operate/monitoring.md)
 
-If a property is violated, the trace has every event of the lease concerned.
+If a property is violated, the trace has every event of the lease concerned, and the evidence follows it.
 Exit codes: see `cargo sim --help`; also 0 if --until stopped the replay before any failure.";
 
 #[cfg(test)]

@@ -24,7 +24,7 @@ use super::output::{
 };
 use super::progress::Progress;
 use crate::model::shell::quote_path;
-use crate::record::evidence::evidence;
+use crate::record::evidence::Evidence;
 
 #[derive(Args, Default)]
 pub(crate) struct RunArgs {
@@ -205,10 +205,10 @@ fn summary(
         let mut picture = String::new();
         if let Some((_, scenario)) = scenarios.iter().find(|(path, _)| *path == one.path) {
             let report = tool.testbed.replay_closely(scenario);
-            let events = tool.testbed.events(scenario, &report);
-            text.push_str(&evidence(&report, &events, "  | "));
+            let explained = tool.testbed.explain(scenario, &report);
+            text.push_str(&Evidence::of(&explained).to_text("  | "));
             let directory = Path::new(KEPT).join(&report.name);
-            if keep(&directory, scenario, &report, &events) {
+            if keep(&directory, scenario, &report, &explained) {
                 kept = quote_path(directory.join(SCENARIO));
                 picture = format!("  # timeline: {}\n", directory.join(TIMELINE).display());
             }

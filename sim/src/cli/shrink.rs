@@ -8,9 +8,9 @@ use clap::Args;
 use crate::campaign::batch::Replayed;
 use crate::campaign::seeds::fingerprint;
 use crate::campaign::shrink::{Budget, Shrunk, shrink};
-use crate::record::evidence::evidence;
+use crate::record::evidence::Evidence;
 use crate::record::idle_faults::IdleFaults;
-use crate::record::picture::picture;
+use crate::record::picture::timeline;
 use crate::scenario::{Scenario, Script};
 
 use super::Tool;
@@ -107,7 +107,7 @@ fn finish(
     let mut found = shrunk.scenario;
     // Once the bug is fixed, the remaining faults may have no effect.
     found.may_miss = true;
-    let again = tool.testbed.replay_closely(&found);
+    let again = tool.testbed.replay(&found);
     if fingerprint(&again) != goal {
         print_error(&format!("nondeterminism: the shrunk scenario did not violate {goal} again"));
         return crate::record::report::Verdict::Nondeterminism.code();
@@ -122,8 +122,8 @@ fn finish(
     IdleFaults::of(&again).add_to(&mut found.story);
     let code = target.write(again.verdict().code(), &found.to_toml());
     let looks = output.with_extension("html");
-    let events = tool.testbed.events(&found, &again);
-    if let Err(error) = std::fs::write(&looks, picture(&events)) {
+    let explained = tool.testbed.explain(&found, &again);
+    if let Err(error) = std::fs::write(&looks, timeline(&explained, &[])) {
         print_error(&format!("{}: cannot save the timeline: {error}", looks.display()));
     }
     let how = match (shrunk.complete, interrupt.is_requested()) {
@@ -139,7 +139,7 @@ fn finish(
          {}: {}: {from} → {to}, {members}, {} s; {} candidates, {how}\n",
         found.to_toml(),
         again.findings().take(5).collect::<Vec<_>>().join("\n  "),
-        evidence(&again, &events, "  | "),
+        Evidence::of(&explained).to_text("  | "),
         looks.display(),
         to_paste("reproduce it", &format!("{command} replay {output}")),
         steps_after_shrink(tool, &output, &output),

@@ -13,7 +13,8 @@ use crate::campaign::deadline;
 use crate::campaign::seeds::fingerprint;
 use crate::campaign::why::{FUTURES, Moment, decisive, why};
 use crate::model::text;
-use crate::record::picture::picture;
+use crate::record::evidence::Evidence;
+use crate::record::picture::timeline;
 use crate::record::report::Report;
 use crate::record::trace::Line;
 
@@ -84,10 +85,9 @@ pub(crate) fn run(tool: &Tool, args: &WhyArgs) -> u8 {
         );
     }
     let code = if interrupt.is_requested() { INTERRUPTED } else { first.verdict().code() };
-    let closely = tool.testbed.replay_closely(&scenario);
+    let explained = tool.testbed.explain(&scenario, &first.report);
     let decided = decisive(&moments);
-    let events = tool.testbed.events(&scenario, &closely);
-    let lines = decided.map(|decided| lines(&closely, &events, decided)).unwrap_or_default();
+    let lines = decided.map(|decided| lines(&explained, decided)).unwrap_or_default();
     let document = json!({
         "schema": 1,
         "name": scenario.name,
@@ -109,7 +109,9 @@ pub(crate) fn run(tool: &Tool, args: &WhyArgs) -> u8 {
     let code = match html {
         Target::Nowhere => code,
         Target::Stdout | Target::File { .. } => {
-            html.write(code, &picture(&with_curve(&events, &document["moments"])))
+            let curve =
+                (!moments.is_empty()).then(|| ("why", json!({ "moments": document["moments"] })));
+            html.write(code, &timeline(&explained, curve.as_slice()))
         }
     };
     let prints = target.leaves_stdout();
@@ -175,17 +177,6 @@ fn describe(
     text
 }
 
-/// The events of a run, with the curve in their header.
-fn with_curve(events: &str, moments: &serde_json::Value) -> String {
-    if moments[0].is_null() {
-        return events.to_owned();
-    }
-    let (header, rest) = events.split_once('\n').unwrap_or((events, ""));
-    let mut header: serde_json::Value = serde_json::from_str(header).expect("we have written it");
-    header["why"] = json!({ "moments": moments });
-    format!("{header}\n{rest}")
-}
-
 /// A point's time in nanoseconds, for JSON.
 fn nanos(moment: Moment) -> u64 {
     u64::try_from(moment.at.as_nanos()).unwrap_or(u64::MAX)
@@ -193,10 +184,10 @@ fn nanos(moment: Moment) -> u64 {
 
 /// The last trace lines between two points: the failure's causes and the events of members, links
 /// and the log, or all lines if there are none of these.
-fn lines<'r>(report: &'r Report, events: &str, (before, after): (Moment, Moment)) -> Vec<&'r Line> {
+fn lines(report: &Report, (before, after): (Moment, Moment)) -> Vec<&Line> {
     let between = |line: &&Line| line.at > before.at && line.at <= after.at + LATE;
     let all: Vec<_> = report.trace.lines().iter().filter(between).collect();
-    let causes = report.causes(events, usize::MAX);
+    let causes = Vec::from_iter(Evidence::of(report).lines());
     let bears = |line: &&&Line| causes.contains(*line) || line.is_general() && line.kind != "disk";
     let mut lines: Vec<_> = all.iter().filter(bears).copied().collect();
     if lines.is_empty() {

@@ -1,12 +1,15 @@
 //! Conversions between extensible types and released types that cannot gain variants or fields.
 
+pub(crate) mod invariant;
 pub(crate) mod scenario;
 
 use std::time::Duration;
 
+use lessor::LeaseId;
 use lessor_spec::Clause;
 
-use crate::judge::{Broken, Finding, Property, PropertyDef, Violation};
+use crate::judge::{Finding, Property, PropertyDef, Violation};
+use crate::record::trace::Line;
 
 /// Placeholders for properties without a variant, so that `Property::is_liveness` stays correct.
 const SAFETY: Property = Property::SPEC;
@@ -58,22 +61,17 @@ impl From<Property> for PropertyDef {
             title: property.title(),
             is_liveness: property.is_liveness(),
             needs: property.requirements(),
+            topics: property.topics(),
         }
-    }
-}
-
-impl From<Broken> for Finding {
-    fn from(Broken { property, what, member, lease }: Broken) -> Self {
-        Self { member, lease, ..Self::new(property.into(), what) }
     }
 }
 
 impl Finding {
     /// `Violation` has no field for a property without a variant, so its ID and title prefix the text.
-    pub(crate) fn into_violation(self, at: Duration) -> Violation {
-        let Self { id, title, is_liveness, message, member, lease } = self;
-        let (property, what) = match Property::of_id(&id) {
-            Some(released) => (released, message),
+    pub(crate) fn to_violation(&self, at: Duration) -> Violation {
+        let Self { ref id, ref title, is_liveness, ref message, member, lease, .. } = *self;
+        let (property, what) = match Property::of_id(id) {
+            Some(released) => (released, message.clone()),
             None => {
                 (if is_liveness { LIVENESS } else { SAFETY }, format!("[{id} {title}] {message}"))
             }
@@ -111,5 +109,23 @@ impl Violation {
         let (id, rest) = self.what.strip_prefix('[')?.split_once(' ')?;
         let (title, message) = rest.split_once("] ")?;
         matches!(self.property, SAFETY | LIVENESS).then_some((id, title, message))
+    }
+}
+
+/// A `Line` has no field for its subjects, so this reads its text. The simulator uses the line's tag.
+impl Line {
+    /// Whether the line names this lease.
+    #[must_use]
+    pub fn names(&self, lease: LeaseId) -> bool {
+        let ends = |rest: &str| !rest.starts_with(|c: char| c.is_ascii_digit());
+        let named = format!("lease {lease}");
+        let bare = lease.to_string();
+        let words = self.words.as_str();
+        let is_named = words.match_indices(&named).any(|(at, _)| ends(&words[at + named.len()..]));
+        let is_listed = || {
+            let listed = words.strip_prefix("expired: ").unwrap_or_default();
+            listed.split([',', ' ']).any(|word| word == bare)
+        };
+        is_named || is_listed()
     }
 }

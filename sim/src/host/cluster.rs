@@ -398,7 +398,7 @@ impl Cluster {
             let outcome = scheduled(&shared, member, running).await;
             let remedy = outcome.as_ref().err().and_then(remedy_of);
             if let Some(violation) = outcome.as_ref().err().and_then(broken_contract) {
-                let finding = Finding::new(Property::S5.into(), violation.to_string());
+                let finding = Finding::new(Property::S5, violation.to_string());
                 let finding = Finding { member: Some(member), ..finding };
                 shared.update(|world| world.report_violation(finding));
             }

@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 use crate::judge::Kind;
 use crate::model::clock::Clock;
 use crate::record::events::Detail;
-use crate::record::evidence::evidence;
+use crate::record::evidence::Evidence;
 use crate::record::report::{Panic, Report};
 use crate::record::trace::Focus;
 use crate::scenario::{Scenario, Script};
@@ -120,9 +120,13 @@ impl Testbed {
     /// As [`replay`](Self::replay).
     #[must_use]
     pub fn events(&self, scenario: &Scenario, first: &Report) -> String {
+        self.explain(scenario, first).events.expect("they were asked for")
+    }
+
+    /// Replays a scenario again, with its event log and the lines that the evidence of its failure needs.
+    pub(crate) fn explain(&self, scenario: &Scenario, first: &Report) -> Report {
         let events = Some(Detail::of(first, &scenario.herds));
-        let again = self.replay_with(scenario, &Options { events, ..Options::default() });
-        again.events.expect("they were asked for")
+        self.replay_with(scenario, &Options { events, ..Options::default() })
     }
 
     /// As [`replay`](Self::replay), with options.
@@ -132,8 +136,18 @@ impl Testbed {
     /// As [`replay`](Self::replay).
     #[must_use]
     pub fn replay_with(&self, scenario: &Scenario, options: &Options) -> Report {
-        let scenario = &Script::from(scenario);
+        self.replay_script(&scenario.into(), options)
+    }
+
+    pub(crate) fn replay_script(&self, scenario: &Script, options: &Options) -> Report {
         self.run(World::new(scenario), scenario, options)
+    }
+
+    /// Replays a scenario, and calls the debugger's breakpoint at this step.
+    pub(crate) fn replay_to_step(&self, scenario: &Script, options: &Options, step: u64) -> Report {
+        let mut world = World::new(scenario);
+        world.break_at(step);
+        self.run(world, scenario, options)
     }
 
     /// Replays a scenario to the same verdict and hash, without rendering the frequent lines of the trace.
@@ -267,7 +281,7 @@ fn abort_text(world: &Mutex<World>, client: Option<usize>, what: &str) -> String
     let who = client
         .map_or("the simulation".to_owned(), |it| format!("client {:?}", world.clients.name(it)));
     let report = world.report();
-    format!("seed {}: {who} {what}.\n\n{}", report.seed, evidence(&report, "", ""))
+    format!("seed {}: {who} {what}.\n\n{}", report.seed, Evidence::of(&report).to_text(""))
 }
 
 /// Takes the first panic of this run, if the caller handles it.

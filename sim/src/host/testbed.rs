@@ -369,6 +369,10 @@ impl Testbed {
     /// Generates a seed's scenario, on the parts that were added last.
     #[must_use]
     pub fn scenario(&self, seed: u64) -> Scenario {
+        Scenario::from(&self.script(seed))
+    }
+
+    pub(crate) fn script(&self, seed: u64) -> Script {
         let selection = Selection {
             store: self.store.clone(),
             host: self.host.clone(),
@@ -378,7 +382,7 @@ impl Testbed {
         };
         let mut scenario = selection.generate(seed);
         self.faults.generate(&mut scenario);
-        Scenario::from(&scenario)
+        scenario
     }
 
     /// Checks that the testbed has all parts that a scenario names.

@@ -47,7 +47,8 @@ impl Pulse {
             let lap = self.thread.get().map_or(poll, |thread| stopwatch.lap(thread, poll));
             let has_moved = std::mem::replace(&mut last, now) != now;
             stalled = if has_moved { Duration::ZERO } else { stalled + lap };
-            if stalled > timeout {
+            // Stepping through one event in a debugger can take any time.
+            if stalled > timeout && !crate::debugger::is_attached() {
                 return Some(Duration::from_nanos(now));
             }
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use lessor::{LeaseId, MemberId};
 
 use super::history::{Call, History};
-use super::{ClusterEvent, Event, Fact, Finding, Judgements, Scene};
+use super::{ClusterEvent, Event, Fact, Finding, Judgements, Scene, Subject, Topic};
 use crate::scenario::Need;
 
 /// Checks one property during one run. Register it with
@@ -58,6 +58,8 @@ pub struct PropertyDef {
     pub(crate) title: &'static str,
     pub(crate) is_liveness: bool,
     pub(crate) needs: &'static [Need],
+    /// The mechanisms whose trace lines are evidence for any violation.
+    pub(crate) topics: &'static [Topic],
 }
 
 impl PropertyDef {
@@ -67,17 +69,21 @@ impl PropertyDef {
     /// followed by letters, digits or `-`. `title` is a short name without `]`.
     #[must_use]
     pub const fn safety(id: &'static str, title: &'static str) -> Self {
-        Self { id, title, is_liveness: false, needs: &[] }
+        Self { id, title, is_liveness: false, needs: &[], topics: &[] }
     }
 
     /// Like [`safety`](Self::safety), but a violation exits with code 3.
     #[must_use]
     pub const fn liveness(id: &'static str, title: &'static str) -> Self {
-        Self { id, title, is_liveness: true, needs: &[] }
+        Self { id, title, is_liveness: true, needs: &[], topics: &[] }
     }
 
     pub(crate) const fn needing(self, needs: &'static [Need]) -> Self {
         Self { needs, ..self }
+    }
+
+    pub(crate) const fn showing(self, topics: &'static [Topic]) -> Self {
+        Self { topics, ..self }
     }
 
     pub(crate) const fn rare(self) -> Self {
@@ -94,7 +100,12 @@ pub struct Check(Outcome);
 enum Outcome {
     Skipped,
     Passed,
-    Failed { message: String, member: Option<MemberId>, lease: Option<LeaseId> },
+    Failed {
+        message: String,
+        member: Option<MemberId>,
+        lease: Option<LeaseId>,
+        subjects: Vec<Subject>,
+    },
 }
 
 impl Check {
@@ -111,7 +122,7 @@ impl Check {
     /// Ends the run with the message "expected `expected`, got `actual`".
     pub fn fail(expected: impl Display, actual: impl Display) -> Self {
         let message = format!("expected {expected}, got {actual}");
-        Self(Outcome::Failed { message, member: None, lease: None })
+        Self(Outcome::Failed { message, member: None, lease: None, subjects: Vec::new() })
     }
 
     /// Attributes a failure to this member instead of the event's.
@@ -130,6 +141,14 @@ impl Check {
         self
     }
 
+    /// Adds to what the evidence of a failure shows.
+    pub(crate) fn with(mut self, more: impl IntoIterator<Item = Subject>) -> Self {
+        if let Outcome::Failed { subjects, .. } = &mut self.0 {
+            subjects.extend(more);
+        }
+        self
+    }
+
     /// Whether this is a failure.
     #[must_use]
     pub fn is_failure(&self) -> bool {
@@ -141,7 +160,7 @@ impl Check {
         if self.0 != Outcome::Skipped {
             checks.add_open(property.id, 1);
         }
-        let Outcome::Failed { message, member, lease } = self.0 else { return None };
-        Some(Finding { member, lease, ..Finding::new(property, message) })
+        let Outcome::Failed { message, member, lease, subjects } = self.0 else { return None };
+        Some(Finding { member, lease, ..Finding::new(property, message).with(subjects) })
     }
 }

@@ -10,7 +10,7 @@ use super::history::{Call, History};
 use super::invariant::SPURIOUS_EXIT;
 use super::obligation::{EVENTUAL_EXPIRY, IDLE_RESOURCES, WAKE_UP};
 use super::{
-    Checker, ClusterEvent, Event, Fact, Finding, Invariant, Judgements, PropertyDef, Scene,
+    Checker, ClusterEvent, Event, Fact, FactCheck, Finding, Judgements, PropertyDef, Scene,
     invariant,
 };
 use crate::compat;
@@ -103,7 +103,7 @@ pub(super) struct Checkers {
 }
 
 impl Checkers {
-    pub(super) fn new(invariants: Vec<Box<dyn Invariant>>) -> Self {
+    pub(super) fn new(invariants: Vec<Box<dyn FactCheck>>) -> Self {
         Self {
             all: invariants.into_iter().map(|it| Box::new(it) as Box<dyn AnyChecker>).collect(),
             subscribers: [const { None }; _],
@@ -120,7 +120,7 @@ impl Checkers {
 
     /// Resets the invariants: a restore voids the guarantees given since the backup.
     pub(super) fn handle_restore(&mut self) {
-        for (checker, fresh) in self.all.iter_mut().zip(invariant::all()) {
+        for (checker, fresh) in self.all.iter_mut().zip(invariant::fact_checks()) {
             if !fresh.outlives_the_log() {
                 *checker = Box::new(fresh);
             }
@@ -132,7 +132,7 @@ impl Checkers {
     }
 }
 
-/// A [`Checker`], or an [`Invariant`] of several properties.
+/// A [`Checker`], or a [`FactCheck`] of several properties.
 trait AnyChecker: Send {
     fn wants(&self, input: Input<'_>) -> bool;
 
@@ -157,15 +157,15 @@ impl<C: Checker> AnyChecker for Registered<C> {
     }
 }
 
-impl AnyChecker for Box<dyn Invariant> {
+impl AnyChecker for Box<dyn FactCheck> {
     fn wants(&self, input: Input<'_>) -> bool {
-        matches!(input, Input::Fact(_, fact) if Invariant::wants(&**self, fact))
+        matches!(input, Input::Fact(_, fact) if FactCheck::wants(&**self, fact))
     }
 
     fn check(&mut self, input: Input<'_>, checks: &mut Judgements) -> Option<Finding> {
         let Input::Fact(scene, fact) = input else { return None };
-        let broken = self.observe(scene, fact, checks).err()?;
-        checks.add_one(broken.property);
-        Some(broken.into())
+        let finding = self.observe(scene, fact, checks).err()?;
+        super::Property::of_id(&finding.id).into_iter().for_each(|it| checks.add_one(it));
+        Some(finding)
     }
 }

@@ -9,6 +9,7 @@ mod checkers;
 mod cluster_event;
 mod event;
 mod fact;
+mod finding;
 pub(crate) mod health;
 pub(crate) mod history;
 mod invariant;
@@ -16,6 +17,7 @@ mod invariant;
 pub mod oracle;
 mod property;
 mod situation;
+mod subject;
 mod violation;
 pub(crate) mod waiting;
 
@@ -25,12 +27,15 @@ pub(crate) use self::checkers::Registry;
 pub use self::cluster_event::{AdminCall, ClusterEvent, Health, RecipeEvent};
 pub use self::event::{Asker, Disturbance, Event, Exchange, GuardNews, Kind, OverBy};
 pub use self::fact::{End, Fact, Scene, Unanswered};
+pub(crate) use self::finding::Finding;
 pub(crate) use self::invariant::{
-    HISTORY_PROPERTIES, entry_bytes, message_bytes, obligation, registry,
+    FactCheck, HISTORY_PROPERTIES, entry_bytes, fact_checks, message_bytes, obligation, registry,
 };
-#[cfg_attr(not(feature = "document-internals"), doc(hidden))]
-pub use self::invariant::{Invariant, all};
 pub use self::property::Property;
 pub use self::situation::{Doing, Role, Situation};
-pub(crate) use self::violation::Finding;
+#[doc(hidden)]
+pub use self::subject::KeyRange;
+pub(crate) use self::subject::{Subject, Topic};
 pub use self::violation::{Broken, Judgements, Violation};
+#[cfg_attr(not(feature = "document-internals"), doc(hidden))]
+pub use crate::compat::invariant::{Invariant, all};

@@ -14,8 +14,8 @@ use crate::judge::checkers::{Checkers, Input, Registry};
 use crate::judge::history::History;
 use crate::judge::invariant::{Exit, SPURIOUS_EXIT, check_barrier, unrecoverable};
 use crate::judge::{
-    Broken, ClusterEvent, End, Event, Fact, Finding, GuardNews, Judgements, Kind, Property,
-    PropertyDef, Scene, Unanswered, Violation,
+    ClusterEvent, End, Event, Fact, Finding, GuardNews, Judgements, Kind, Property, PropertyDef,
+    Scene, Unanswered, Violation,
 };
 use crate::model::{State, text};
 use crate::scenario::{Clocks, Configs, Fault, Script};
@@ -48,6 +48,8 @@ pub struct Oracle {
     healed: Option<Duration>,
     checkers: Checkers,
     checks: Judgements,
+    /// The failed checks, and the released form of each.
+    findings: Vec<Finding>,
     violations: Vec<Violation>,
     history: History,
     /// The committed entries.
@@ -94,8 +96,9 @@ impl Oracle {
             clocks_hold: true,
             clocks_steady: true,
             healed: None,
-            checkers: Checkers::new(super::all()),
+            checkers: Checkers::new(super::fact_checks()),
             checks: Judgements::default(),
+            findings: Vec::new(),
             violations: Vec::new(),
             history: History::new(clocks),
             log: Vec::new(),
@@ -189,7 +192,7 @@ impl Oracle {
             Kind::CreatedAtOnce(creation) => {
                 if let Some(what) = creation.mistake() {
                     let what = format!("expected concurrent creation to be safe, got: {what}");
-                    self.report_violation(now, NO_MEMBER, Broken::new(Property::S4, what));
+                    self.report_violation(now, NO_MEMBER, Finding::new(Property::S4, what));
                 }
             }
             Kind::Failed { error, met, rotten, opening } => {
@@ -298,7 +301,7 @@ impl Oracle {
     }
 
     /// The violation that an event shows without a checker.
-    fn violation_of(&mut self, event: &Event<'_>, member: MemberId) -> Option<Broken> {
+    fn violation_of(&mut self, event: &Event<'_>, member: MemberId) -> Option<Finding> {
         let (property, what) = match event.kind {
             Kind::OpenedAgain(None) => (Property::S4, "a second engine opened the store".into()),
             Kind::RefusedAndChanged => (Property::S4d, "a rejected store was modified".into()),
@@ -319,7 +322,7 @@ impl Oracle {
             }
             _ => return None,
         };
-        Some(Broken::new(property, what))
+        Some(Finding::new(property, what))
     }
 
     pub(crate) fn observe_cluster(
@@ -513,8 +516,8 @@ impl Oracle {
             let names = leases.keys().chain(model.store.leases.keys());
             let keys = items.keys().chain(model.store.items.keys());
             if let Some(difference) = model.store.compare(&model.durable, names, keys) {
-                let broken = Broken::new(Property::S4, format!("at the end: {difference}"));
-                self.report_violation(now, *member, broken.about(difference.lease()));
+                let broken = Finding::new(Property::S4, format!("at the end: {difference}"));
+                self.report_violation(now, *member, broken.about_difference(&difference));
             }
         }
         self.check_fact(now, NO_MEMBER, Instant::ZERO, &Fact::Ended { end });
@@ -567,11 +570,11 @@ impl Oracle {
         }
     }
 
-    fn report_violation(&mut self, now: Duration, member: MemberId, finding: impl Into<Finding>) {
-        let mut finding = finding.into();
+    fn report_violation(&mut self, now: Duration, member: MemberId, mut finding: Finding) {
         self.checks.count_violation(&finding.id);
         finding.member = finding.member.or((member != NO_MEMBER).then_some(member));
-        self.violations.push(finding.into_violation(now));
+        self.violations.push(finding.to_violation(now));
+        self.findings.push(finding);
     }
 
     fn model(&mut self, member: MemberId) -> &mut MemberModel {

@@ -1,5 +1,6 @@
 //! The catalogue of built-in properties: ID, name, preconditions and known violations.
 
+use super::Topic;
 use crate::scenario::Need;
 
 macro_rules! catalogue {
@@ -76,6 +77,28 @@ impl Property {
     #[must_use]
     pub fn is_of_storage(self) -> bool {
         matches!(self, Self::S4 | Self::S4a | Self::S4b | Self::S4c | Self::S4d)
+    }
+
+    /// The mechanisms whose trace lines are evidence for any violation.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the others need only their subjects")]
+    pub(crate) fn topics(self) -> &'static [Topic] {
+        use Topic::*;
+        match self {
+            _ if self.is_of_storage() => &[Commit, Disk, Snapshot],
+            Self::S3 | Self::S3a | Self::S12a | Self::S12b | Self::S12c => &[Commit, Snapshot],
+            Self::S20 | Self::L11 => &[Commit, Snapshot],
+            Self::S5 | Self::S11 | Self::S7a => &[Entry, Snapshot, Vote],
+            Self::L3 => &[Entry, Snapshot, Message],
+            Self::L7 => &[Vote, Role],
+            Self::S6 | Self::S6b | Self::S9b | Self::S22 => &[Role],
+            Self::S1a | Self::S10 => &[Expiry],
+            Self::S19 => &[Expiry, Backpressure],
+            Self::S1d | Self::S9e => &[Request],
+            Self::S9 | Self::L6 | Self::L12 => &[Response],
+            Self::S9d => &[Response, Timer],
+            Self::S12 | Self::L1 | Self::L5 => &[Timer],
+            _ => &[],
+        }
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use lessor::{LeaseId, MemberId};
 use serde::ser::{Serialize, SerializeStruct, Serializer};
 
-use super::checker::PropertyDef;
+use super::Finding;
 use super::property::Property;
 use crate::model::text::moment;
 
@@ -41,26 +41,6 @@ impl Broken {
     #[must_use]
     pub fn about(self, lease: impl Into<Option<LeaseId>>) -> Self {
         Self { lease: lease.into(), ..self }
-    }
-}
-
-/// A failed check of any property, whether it has a [`Property`] variant or not.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Finding {
-    pub(crate) id: String,
-    pub(crate) title: String,
-    pub(crate) is_liveness: bool,
-    pub(crate) message: String,
-    pub(crate) member: Option<MemberId>,
-    pub(crate) lease: Option<LeaseId>,
-}
-
-impl Finding {
-    pub(crate) fn new(
-        PropertyDef { id, title, is_liveness, .. }: PropertyDef,
-        message: String,
-    ) -> Self {
-        Self { id: id.into(), title: title.into(), is_liveness, message, member: None, lease: None }
     }
 }
 
@@ -134,6 +114,13 @@ impl Judgements {
         for property in properties {
             self.add_one(*property);
         }
+        Ok(())
+    }
+
+    /// Like [`hold`](Self::hold), for the built-in checkers.
+    #[expect(clippy::unnecessary_wraps, reason = "checkers return the result")]
+    pub(super) fn pass(&mut self, properties: &[Property]) -> Result<(), Finding> {
+        properties.iter().for_each(|property| self.add_one(*property));
         Ok(())
     }
 

@@ -1,6 +1,7 @@
 //! The records of a run: report, trace, events, timeline and coverage.
 
 pub(crate) mod basis;
+pub(crate) mod breakpoint;
 #[cfg_attr(not(feature = "document-internals"), doc(hidden))]
 pub mod coverage;
 #[cfg_attr(not(feature = "document-internals"), doc(hidden))]
@@ -18,4 +19,5 @@ pub mod reach;
 pub mod recorder;
 pub mod report;
 pub(crate) mod source_path;
+pub(crate) mod tag;
 pub mod trace;

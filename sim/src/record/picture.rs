@@ -8,7 +8,26 @@ use base64::engine::general_purpose::STANDARD;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 
+use serde_json::Value;
+
+use super::evidence::Evidence;
+use super::report::Report;
+
 mod pack;
+
+/// Renders the events of a report, and lists its evidence. `more` are further fields for the header.
+pub(crate) fn timeline(report: &Report, more: &[(&str, Value)]) -> String {
+    let events = report.events.as_deref().expect("the replay has logged its events");
+    let (header, rest) = events.split_once('\n').expect("an event log has a header");
+    let mut header: Value = serde_json::from_str(header).expect("the header is JSON");
+    if !report.trace.failures().is_empty() {
+        header["evidence"] = Evidence::of(report).to_json();
+    }
+    for (name, value) in more {
+        header[*name] = value.clone();
+    }
+    picture(&format!("{header}\n{rest}"))
+}
 
 /// Renders an events file as an HTML page. Equal events give equal pages.
 #[must_use]

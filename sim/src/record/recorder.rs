@@ -17,6 +17,7 @@ use crate::env::raft::Note;
 use crate::judge::oracle::Oracle;
 use crate::judge::{Asker, Event, Exchange, GuardNews, Kind, OverBy};
 use crate::model::text;
+use crate::record::tag::Tag;
 use crate::record::trace::{Focus, Line, Trace};
 use crate::scenario::{Fault, Herd};
 
@@ -28,6 +29,8 @@ pub struct Recorder {
     focus: Focus,
     /// The client groups, whose events are aggregated.
     herds: Vec<Herd>,
+    /// The members that have opened their store.
+    started: BTreeSet<Option<MemberId>>,
     /// Whether to skip the text of frequent events.
     pub(crate) hash_only: bool,
     /// The text of the next received message, if its bytes were decoded.
@@ -63,6 +66,10 @@ impl Recorder {
         &self.trace
     }
 
+    pub(crate) fn trace_mut(&mut self) -> &mut Trace {
+        &mut self.trace
+    }
+
     /// Ends the trace.
     pub fn finish(&mut self, now: Duration) {
         self.trace.finish(now);
@@ -70,6 +77,16 @@ impl Recorder {
 
     /// Records an event. Call it after the oracle has seen the event.
     pub fn observe(&mut self, event: &Event<'_>, member: Option<WithRole>, oracle: &Oracle) {
+        let mark = self.trace.mark();
+        self.record_event(event, member, oracle);
+        let is_first_start =
+            matches!(event.kind, Kind::Opened { .. }) && self.started.insert(event.member);
+        let tag =
+            || if is_first_start { Some(Tag::default()) } else { Tag::of_event(event, oracle) };
+        self.trace.tag_since(mark, tag);
+    }
+
+    fn record_event(&mut self, event: &Event<'_>, member: Option<WithRole>, oracle: &Oracle) {
         let at = event.now;
         match &event.kind {
             Kind::Log(note) => self.note(at, member, note),
@@ -303,7 +320,9 @@ impl Recorder {
         let words = match input {
             MemberInput::Committed(entries) => {
                 for entry in entries {
+                    let mark = self.trace.mark();
                     self.applied(at, member, entry);
+                    self.trace.tag_since(mark, || Some(Tag::of_entry(entry)));
                 }
                 return;
             }
@@ -502,9 +521,18 @@ impl Recorder {
         self.trace.record(Line { at, member, kind, words });
     }
 
+    /// Hashes and shows a line whose kind does not say what it is about.
+    pub(crate) fn record_tagged(&mut self, line: Line, tag: Tag) {
+        let mark = self.trace.mark();
+        self.trace.record(line);
+        self.trace.tag_since(mark, || Some(tag));
+    }
+
     /// Shows a line that is not part of the hash.
-    pub(crate) fn show_line(&mut self, at: Duration, kind: &'static str, words: String) {
-        self.trace.show(Line { at, member: None, kind, words });
+    pub(crate) fn show(&mut self, line: Line, tag: Tag) {
+        let mark = self.trace.mark();
+        self.trace.show(line);
+        self.trace.tag_since(mark, || Some(tag));
     }
 }
 
@@ -514,7 +542,7 @@ fn of_member(member: Option<MemberId>) -> String {
 }
 
 /// Names a fault's members.
-fn of_members(fault: &Fault) -> String {
+pub(super) fn of_members(fault: &Fault) -> String {
     let mut fault = fault.clone();
     let members: Vec<_> = fault.members_mut().iter().map(ToString::to_string).collect();
     match &members[..] {

@@ -10,6 +10,7 @@ use crate::judge::{Judgements, Property, Violation};
 use crate::record::basis::Basis;
 use crate::record::coverage::MARKS;
 use crate::record::events;
+use crate::record::evidence::Evidence;
 use crate::record::reach::Reach;
 use crate::record::source_path::portable;
 use crate::record::trace::{Focus, Line, Trace, shortened};
@@ -233,26 +234,17 @@ impl Report {
     /// it: those that name the same lease, and the events of members, links and the log.
     #[must_use]
     pub fn relevant(&self, most: usize) -> Vec<&Line> {
-        let runs = super::evidence::select(self, "");
-        runs[runs.len().saturating_sub(most)..].iter().map(|run| run.line).collect()
+        last(Evidence::of(self).lines().collect(), most)
     }
 
-    /// The trace lines that led to the first violation, following the causes in `events`. Falls
-    /// back to the [relevant](Self::relevant) lines if the events name no causes.
+    /// The trace lines that `events` lists as the causes of the first failure. Falls back to the
+    /// [relevant](Self::relevant) lines if the events name no causes.
     #[must_use]
     pub fn causes(&self, events: &str, most: usize) -> Vec<&Line> {
         let causes = events::causes(events);
-        // No event names a client's operation as its cause.
-        let lease = self.violations.first().and_then(|violation| violation.lease);
-        let is_one = |line: &&Line| {
-            causes.contains(&(line.at, line.words.clone()))
-                || line.kind == "client" && lease.is_some_and(|lease| line.names(lease))
-        };
-        let lines: Vec<_> = self.trace.lines().iter().filter(is_one).collect();
-        if lines.is_empty() {
-            return self.relevant(most);
-        }
-        lines[lines.len().saturating_sub(most)..].to_vec()
+        let is_cause = |line: &&Line| causes.contains(&(line.at, line.words.clone()));
+        let lines = Vec::from_iter(self.trace.lines().iter().filter(is_cause));
+        if lines.is_empty() { self.relevant(most) } else { last(lines, most) }
     }
 
     /// One sentence for each failure.
@@ -270,6 +262,10 @@ impl Report {
         let all = panic.chain(violations).chain(first).chain(unmet).chain(without_effect);
         all.map(|sentence| with_short_words(&sentence))
     }
+}
+
+fn last(mut lines: Vec<&Line>, most: usize) -> Vec<&Line> {
+    lines.split_off(lines.len().saturating_sub(most))
 }
 
 /// Truncates long words, such as keys, to keep a sentence readable.

@@ -11,12 +11,21 @@ use lessor::{LeaseId, MemberId};
 use serde::Serialize;
 use twox_hash::xxhash3_128::Hasher;
 
+use super::breakpoint::{Position, StepCounter};
+use super::evidence::{Context, Failure};
+use super::tag::Tag;
 use crate::model::text::moment;
 
 /// The events of a run.
 #[derive(Clone, Default)]
 pub struct Trace {
     lines: Vec<Line>,
+    /// One for each line.
+    annotations: Vec<Annotation>,
+    /// The number of lines that were added at the end, unlike those of aggregated events.
+    appended: usize,
+    pub(crate) steps: StepCounter,
+    context: Context,
     hasher: Hasher,
     events: u64,
     /// The events that were aggregated since `second`, by member and kind.
@@ -24,6 +33,15 @@ pub struct Trace {
     second: u64,
     /// Encoded events that the hasher has not seen yet.
     buffer: Vec<u8>,
+}
+
+/// What the simulator knows about a line besides its text.
+#[derive(Clone, Default)]
+pub(crate) struct Annotation {
+    pub(crate) tag: Tag,
+    pub(crate) position: Position,
+    /// The number of the line's event in the event log, if there is one.
+    pub(crate) event: Option<u64>,
 }
 
 /// Events that share one line.
@@ -79,24 +97,9 @@ impl Focus {
 
 impl Line {
     /// Whether the lines differ at most in their time.
-    fn repeats(&self, other: &Self) -> bool {
+    pub(super) fn repeats(&self, other: &Self) -> bool {
         let Self { at: _, member, kind, words } = self;
         (member, kind, words) == (&other.member, &other.kind, &other.words)
-    }
-
-    /// Whether the line names this lease.
-    #[must_use]
-    pub fn names(&self, lease: LeaseId) -> bool {
-        let ends = |rest: &str| !rest.starts_with(|c: char| c.is_ascii_digit());
-        let named = format!("lease {lease}");
-        let bare = lease.to_string();
-        let words = self.words.as_str();
-        let is_named = words.match_indices(&named).any(|(at, _)| ends(&words[at + named.len()..]));
-        let is_listed = || {
-            let listed = words.strip_prefix("expired: ").unwrap_or_default();
-            listed.split([',', ' ']).any(|word| word == bare)
-        };
-        is_named || is_listed()
     }
 
     /// Whether the line concerns members, links or the log, and so affects all leases.
@@ -109,16 +112,55 @@ impl Line {
 impl Trace {
     /// Hashes and shows an event.
     pub fn record(&mut self, line: Line) {
-        self.pass(line.at);
         let Line { at, member, kind, words } = &line;
         self.absorb(*at, *member, kind, words);
-        self.lines.push(line);
+        self.show(line);
     }
 
     /// Shows an event that the caller hashes separately.
     pub fn show(&mut self, line: Line) {
         self.pass(line.at);
+        let tag = Tag::of_kind(line.kind);
+        self.annotations.push(Annotation { tag, position: self.steps.position(), event: None });
         self.lines.push(line);
+        self.appended += 1;
+    }
+
+    /// A mark for [`since`](Self::since).
+    pub(crate) fn mark(&self) -> usize {
+        self.appended
+    }
+
+    /// The lines that were shown since a mark, and their annotations.
+    pub(crate) fn since(&mut self, mark: usize) -> (&[Line], &mut [Annotation]) {
+        let start = self.lines.len() - (self.appended - mark);
+        (&self.lines[start..], &mut self.annotations[start..])
+    }
+
+    /// Tags the lines that were shown since a mark. `tag` is called only if there are any.
+    pub(super) fn tag_since(&mut self, mark: usize, tag: impl FnOnce() -> Option<Tag>) {
+        let (_, annotations) = self.since(mark);
+        if !annotations.is_empty()
+            && let Some(tag) = tag()
+        {
+            annotations.iter_mut().for_each(|annotation| annotation.tag = tag.clone());
+        }
+    }
+
+    pub(crate) fn annotated(&self) -> impl DoubleEndedIterator<Item = (&Line, &Annotation)> {
+        self.lines.iter().zip(&self.annotations)
+    }
+
+    pub(super) fn context(&self) -> &Context {
+        &self.context
+    }
+
+    pub(crate) fn with_context(self, context: Context) -> Self {
+        Self { context, ..self }
+    }
+
+    pub(super) fn failures(&self) -> &[Failure] {
+        &self.context.failures
     }
 
     /// Hashes a frequent event, and counts it under `label` in one line per second.
@@ -204,6 +246,7 @@ impl Trace {
             let later = self.lines.iter().rev().take_while(|line| line.at > last).count();
             let position = self.lines.len() - later;
             self.lines.insert(position, Line { at: last, member, kind, words });
+            self.annotations.insert(position, Annotation::default());
         }
     }
 
@@ -259,21 +302,31 @@ pub fn folded(lines: &[&Line]) -> Vec<String> {
 /// A line and its repeats.
 pub(super) struct Run<'a> {
     pub(super) line: &'a Line,
-    count: usize,
-    last: Duration,
+    pub(super) count: usize,
+    pub(super) last: Duration,
+}
+
+impl Run<'_> {
+    /// The text without the columns of time, member and kind.
+    pub(super) fn text(&self) -> String {
+        shortened(&self.line.words, LONGEST_LINE) + &self.suffix()
+    }
+
+    fn suffix(&self) -> String {
+        match self.count {
+            ..=1 => String::new(),
+            count => format!(" ({count} times until {})", moment(self.last)),
+        }
+    }
 }
 
 impl fmt::Display for Run<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&shortened(&self.line.to_string(), LONGEST_LINE))?;
-        if self.count > 1 {
-            write!(f, " ({} times until {})", self.count, moment(self.last))?;
-        }
-        Ok(())
+        write!(f, "{}{}", shortened(&self.line.to_string(), LONGEST_LINE), self.suffix())
     }
 }
 
-pub(super) fn runs<'a>(lines: &[&'a Line]) -> Vec<Run<'a>> {
+fn runs<'a>(lines: &[&'a Line]) -> Vec<Run<'a>> {
     type ByRequest<'a> = BTreeMap<&'a str, Vec<usize>>;
     let mut runs = Vec::<Run<'a>>::new();
     // For each request, track the positions of its pending attempts, and of its failures since the last result.

@@ -178,6 +178,15 @@ pub fn span(text: &str) -> Option<Duration> {
     span::parse(text)
 }
 
+/// Like [`span`], but a bare number is in seconds.
+pub(crate) fn seconds_or_span(text: &str) -> Option<Duration> {
+    if text.ends_with(|c: char| c.is_ascii_digit()) {
+        span(&format!("{text}s"))
+    } else {
+        span(text)
+    }
+}
+
 /// The maximum size of a scenario file, enough for about 300,000 steps.
 pub const MOST_BYTES: u64 = 32 << 20;
 

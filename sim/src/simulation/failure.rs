@@ -5,8 +5,8 @@ use std::fmt::{self, Write as _};
 use std::path::{Path, PathBuf};
 
 use super::job::Outcome;
-use crate::host::app::server::DEVIATION;
-use crate::record::evidence::evidence;
+use crate::judge::Topic;
+use crate::record::evidence::Evidence;
 use crate::record::report::{Panic, Report};
 
 /// Why a [`Simulation`](crate::Simulation) failed. Its text has the relevant events and the command that replays it.
@@ -95,14 +95,18 @@ impl Failure {
 /// Describes what went wrong, followed by the trace lines that led to it.
 pub(super) fn describe(report: &Report) -> String {
     let mut text = report.findings().collect::<Vec<_>>().join("\n");
-    let lines = report.trace.lines().iter();
-    let locks = lines.clone().filter(|line| line.kind == "locks").map(|line| &*line.words);
-    let deviations = lines.filter_map(|line| Some(&line.words[line.words.find(DEVIATION)?..]));
+    let locks =
+        report.trace.lines().iter().filter(|line| line.kind == "locks").map(|line| &*line.words);
+    let imitations =
+        report.trace.annotated().filter(|(_, note)| note.tag.topic == Topic::Imitation);
+    let deviations = imitations.filter_map(|(line, note)| {
+        line.words.strip_prefix(note.tag.client.as_ref()?)?.strip_prefix(": ")
+    });
     let remedy = report.panic.as_ref().and_then(remedy);
     for line in locks.chain(BTreeSet::from_iter(deviations)).chain(remedy) {
         let _ = write!(text, "\n{line}");
     }
-    format!("{text}\n\n{}", evidence(report, "", ""))
+    format!("{text}\n\n{}", Evidence::of(report).to_text(""))
 }
 
 /// Suggests an alternative if a client has panicked by doing something that cannot be simulated.

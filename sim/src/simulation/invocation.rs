@@ -8,7 +8,9 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use crate::cargo_config::{self, DEBUG_BUILD};
 use crate::model::shell::{quote, quote_path};
+use crate::record::breakpoint::Breakpoint;
 
 pub(super) struct Invocation {
     /// The scenario files to replay before the seeds.
@@ -16,6 +18,8 @@ pub(super) struct Invocation {
     pub(super) seeds: Range<u64>,
     pub(super) threads: Option<u16>,
     pub(super) shrink_time: Duration,
+    /// Where to stop in a debugger, in the only seed or else in the file.
+    pub(super) breakpoint: Option<Breakpoint>,
     pub(super) regressions: PathBuf,
     pub(super) timelines: PathBuf,
     /// The test's name, taken from the thread that libtest names after it.
@@ -70,31 +74,93 @@ impl Invocation {
                 "the seeds {seeds:?} are empty and no failure is saved; use at least one seed"
             ));
         }
+        let parse =
+            |text: String| text.parse().map_err(|why| format!("{BREAK} is {text:?}; {why}"));
+        let breakpoint = env::var(BREAK).ok().map(parse).transpose()?;
+        if breakpoint.is_some() && env::var_os(REPLAY).is_none() && seeds.end - seeds.start != 1 {
+            return Err(format!(
+                "{BREAK} needs a single run; set {REPLAY} to a file, or {SEEDS} to one seed, such as 17..18"
+            ));
+        }
         let timelines =
             profile_directory().unwrap_or_else(env::temp_dir).join("sim-timelines").join(name);
-        Ok(Self { files, seeds, threads, shrink_time, regressions, timelines, test, package_root })
+        Ok(Self {
+            files,
+            seeds,
+            threads,
+            shrink_time,
+            breakpoint,
+            regressions,
+            timelines,
+            test,
+            package_root,
+        })
     }
 
-    pub(super) fn replay_command(&self, file: &Path) -> String {
+    pub(super) fn replay_commands(&self, file: &Path) -> String {
         let file = quote_path(file.strip_prefix(&self.package_root).unwrap_or(file));
-        format!("{REPLAY}={file} {}", self.test_command())
+        self.commands(&format!("{REPLAY}={file}"))
+    }
+
+    pub(super) fn seed_commands(&self, seed: u64) -> String {
+        self.commands(&only_seed(seed))
     }
 
     pub(super) fn seed_command(&self, seed: u64) -> String {
-        format!("{SEEDS}={seed}..{} {}", seed.saturating_add(1), self.test_command())
+        format!("{} {}", only_seed(seed), self.test_command(&arguments()))
     }
 
-    /// The cargo command that reruns this test. It repeats the profile, flags and package selection, since any others
-    /// would cause a rebuild.
-    fn test_command(&self) -> String {
+    /// The commands that rerun this test with a variable. The first repeats the profile, flags and package selection,
+    /// since any others would cause a rebuild. The second is for the edits that follow.
+    fn commands(&self, variable: &str) -> String {
+        let arguments = arguments();
+        let is_defined = cargo_config::defines(&self.package_root, "profile", DEBUG_BUILD);
+        format!(
+            "{variable} {}\ndebug:    {variable} {}\n          \
+             This build is ready within seconds of an edit. Prefix {BREAK}=violation to stop in gdb.",
+            self.test_command(&arguments),
+            self.test_command(&for_debug_build(arguments.clone(), is_defined)),
+        )
+    }
+
+    fn test_command(&self, arguments: &[String]) -> String {
         let flags =
             env::var("RUSTFLAGS").map_or(String::new(), |it| format!("RUSTFLAGS={} ", quote(&it)));
-        let arguments = cargo_arguments().unwrap_or_else(guess_arguments);
         let arguments = Vec::from_iter(arguments.iter().map(|it| quote(it))).join(" ");
         let test =
             self.test.as_ref().map_or(String::new(), |test| format!(" -- --exact {}", quote(test)));
         format!("{flags}cargo {arguments}{test}")
     }
+}
+
+fn only_seed(seed: u64) -> String {
+    format!("{SEEDS}={seed}..{}", seed.saturating_add(1))
+}
+
+fn arguments() -> Vec<String> {
+    cargo_arguments().unwrap_or_else(guess_arguments)
+}
+
+/// Replaces the profile in cargo's arguments by the debug build's, which they then define unless the configuration does.
+fn for_debug_build(arguments: Vec<String>, is_defined: bool) -> Vec<String> {
+    let mut kept = Vec::new();
+    let mut arguments = arguments.into_iter();
+    while let Some(argument) = arguments.next() {
+        if argument == "--profile" {
+            arguments.next();
+        } else if !matches!(&*argument, "--release" | "-r") && !argument.starts_with("--profile=") {
+            kept.push(argument);
+        }
+    }
+    kept.extend(["--profile", DEBUG_BUILD].map(str::to_owned));
+    for setting in ["inherits=\"dev\"", "opt-level=0", "debug=true"].iter().filter(|_| !is_defined)
+    {
+        let setting = format!("profile.{DEBUG_BUILD}.{setting}");
+        if !kept.contains(&setting) {
+            kept.extend(["--config".to_owned(), setting]);
+        }
+    }
+    kept
 }
 
 /// Returns `target/<profile>`, given that test programs are in `target/<profile>/deps`.
@@ -135,4 +201,25 @@ fn scenario_files(directory: &Path) -> std::io::Result<Vec<PathBuf>> {
 const SEEDS: &str = "LESSOR_SIM_SEEDS";
 const THREADS: &str = "LESSOR_SIM_THREADS";
 const SHRINK: &str = "LESSOR_SIM_SHRINK";
+const BREAK: &str = "LESSOR_SIM_BREAK";
 const REPLAY: &str = "LESSOR_SIM_REPLAY";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn debug_build_replaces_the_profile() {
+        let convert = |line: &str, is_defined| {
+            for_debug_build(line.split(' ').map(str::to_owned).collect(), is_defined).join(" ")
+        };
+        for line in
+            ["test -p a", "test --release -p a", "test --profile x -p a", "test -p a --profile=x"]
+        {
+            assert_eq!(convert(line, true), "test -p a --profile sim-debug");
+        }
+        let defining = convert("sim-test", false);
+        assert!(defining.ends_with("--config profile.sim-debug.debug=true"), "{defining}");
+        assert_eq!(convert(&defining, false).len(), defining.len());
+    }
+}

@@ -9,9 +9,12 @@ use std::process::Command;
 use std::{env, fs, io};
 
 use serde::{Deserialize, Serialize};
+use tempfile::TempDir;
 
 use super::job::{Executor, Job, Outcome};
+use crate::debugger;
 use crate::host::app::EXIT_MARKER;
+use crate::record::breakpoint::Stop;
 use crate::scenario::Script;
 
 /// The environment variable that names the directory in which the child reads its request and writes its response.
@@ -85,13 +88,7 @@ impl Isolation {
     ) -> Result<Outcome, String> {
         let failed =
             |error| format!("cannot run seed {} in a process of its own: {error}", scenario.seed);
-        let mut request = Request {
-            position: self.position,
-            name: scenario.name.clone(),
-            scenario: scenario.to_toml(),
-            job: job.clone(),
-            exits: BTreeMap::new(),
-        };
+        let mut request = self.request(scenario, job.clone());
         while request.exits.len() < MAX_EXITS {
             match Self::spawn(test, scenario.seed, &request).map_err(failed)? {
                 Ended::Done(outcome) => return Ok(*outcome),
@@ -106,19 +103,55 @@ impl Isolation {
         ))
     }
 
-    fn spawn(test: Option<&str>, seed: u64, request: &Request) -> io::Result<Ended> {
+    /// Runs a job in a child process under the debugger, until the user leaves the debugger.
+    pub(super) fn debug(
+        &self,
+        test: Option<&str>,
+        scenario: &Script,
+        job: Job,
+        exits: BTreeMap<u64, i32>,
+        stop: Stop,
+    ) -> Result<(), String> {
+        let failed = |error| format!("cannot start the debugger: {error}");
+        let mut command = debugger::command(env::current_exe().map_err(failed)?.as_os_str(), stop)?;
+        let request = Request { exits, ..self.request(scenario, job) };
+        let _directory = Self::prepare(&mut command, test, &request).map_err(failed)?;
+        command.status().map(drop).map_err(failed)
+    }
+
+    fn request(&self, scenario: &Script, job: Job) -> Request {
+        Request {
+            position: self.position,
+            name: scenario.name.clone(),
+            scenario: scenario.to_toml(),
+            job,
+            exits: BTreeMap::new(),
+        }
+    }
+
+    /// Makes a command of the test program serve a request. Returns the directory of the request and the response.
+    fn prepare(
+        command: &mut Command,
+        test: Option<&str>,
+        request: &Request,
+    ) -> io::Result<TempDir> {
         let directory = tempfile::tempdir()?;
         fs::write(directory.path().join(REQUEST), serde_json::to_vec(request)?)?;
-        let mut command = Command::new(env::current_exe()?);
         match test {
             Some(test) => command.args(["--exact", test, "--include-ignored", "--nocapture"]),
             None => command.args(env::args_os().skip(1)),
         };
         #[cfg(all(tokio_unstable, target_os = "linux"))]
-        lessor_sim_libc::fix_addresses(&mut command);
+        lessor_sim_libc::fix_addresses(command);
         // The child exits without running the test's destructors.
-        command.env("TMPDIR", directory.path());
-        let output = command.env(DIRECTORY, directory.path()).output()?;
+        command.env("TMPDIR", directory.path()).env(DIRECTORY, directory.path());
+        Ok(directory)
+    }
+
+    fn spawn(test: Option<&str>, seed: u64, request: &Request) -> io::Result<Ended> {
+        let mut command = Command::new(env::current_exe()?);
+        let directory = Self::prepare(&mut command, test, request)?;
+        let output = command.output()?;
         let Ok(response) = fs::read(directory.path().join(RESPONSE)) else {
             let errors = String::from_utf8_lossy(&output.stderr);
             let cause = if output.status.success() || errors.contains("panicked") {

@@ -12,10 +12,11 @@ use super::failure::describe;
 use crate::campaign::fingerprint;
 use crate::generate::Survey;
 use crate::host::{Options, Testbed};
+use crate::record::breakpoint::{Breakpoint, Stop};
 use crate::record::events::Detail;
-use crate::record::evidence::evidence;
+use crate::record::evidence::Evidence;
 use crate::record::idle_faults::IdleFaults;
-use crate::record::picture::picture;
+use crate::record::picture::timeline;
 use crate::record::report::{Report, Verdict};
 use crate::record::trace::shortened;
 use crate::scenario::Script;
@@ -29,6 +30,10 @@ pub(super) enum Job {
     Survey(Survey),
     /// Also renders a report and a timeline, which show the changes of the state.
     Explain(Focus),
+    /// Finds the step of a breakpoint.
+    Locate(Breakpoint),
+    /// Calls the debugger's breakpoint at this step.
+    Stop(Breakpoint, u64),
 }
 
 /// What a run checks. The choice does not affect the trace before the first violation.
@@ -63,6 +68,10 @@ pub(super) struct Outcome {
     pub(super) is_stuck: bool,
     pub(super) survey: Option<Survey>,
     pub(super) explanation: Option<Explanation>,
+    /// The step of the job's breakpoint with its description, or why there is none.
+    pub(super) located: Option<Result<(Stop, String), String>>,
+    /// The `exits` that the run was given.
+    pub(super) exits: BTreeMap<u64, i32>,
     /// The values of [`Executor::flags`].
     pub(super) flags: Vec<bool>,
 }
@@ -100,6 +109,8 @@ impl Executor {
     ) -> Result<Outcome, String> {
         let mut options = Options { give_up, ..Options::default() };
         let mut survey = None;
+        let mut breakpoint = None;
+        let mut world = World::new(scenario);
         let checks = match job.clone() {
             Job::Check { until, checks } => {
                 options.until = until;
@@ -113,8 +124,17 @@ impl Executor {
                 options.events = Some(Detail { all, leases, members });
                 Checks::All
             }
+            Job::Locate(at) => {
+                options.events = at.detail();
+                breakpoint = Some(at);
+                Checks::All
+            }
+            Job::Stop(at, step) => {
+                options.events = at.detail();
+                world.break_at(step);
+                Checks::All
+            }
         };
-        let mut world = World::new(scenario);
         if options.events.is_none() {
             world.hash_only();
         }
@@ -122,7 +142,7 @@ impl Executor {
             world.trust_engine();
         }
         survey.iter().for_each(|survey| world.clients.set_survey(survey.clone()));
-        world.clients.set_exits(exits);
+        world.clients.set_exits(exits.clone());
         let summary = world.clients.summary();
         let report = self.testbed.try_run(world, scenario, &options)?;
         let Detail { all, leases, members } = Detail::of(&report, &[]);
@@ -141,17 +161,19 @@ impl Executor {
             is_stuck: report.verdict() == Verdict::Liveness
                 && report.violations.iter().all(|it| it.id().starts_with('A')),
             survey: survey.map(|it| it.lock().unwrap_or_else(PoisonError::into_inner).clone()),
-            explanation: report.events.as_deref().map(|events| explain(&report, events)),
+            explanation: matches!(job, Job::Explain(_)).then(|| explain(&report)),
+            located: breakpoint.map(|at| at.locate(&report)),
+            exits,
             flags: self.flags.iter().map(|flag| flag.load(Ordering::Relaxed)).collect(),
         })
     }
 }
 
-fn explain(report: &Report, events: &str) -> Explanation {
+fn explain(report: &Report) -> Explanation {
     Explanation {
         text: describe(report),
-        evidence: evidence(report, "", ""),
+        evidence: Evidence::of(report).to_text(""),
         invariant: report.violations.first().map(|violation| violation.title().to_owned()),
-        timeline: picture(events),
+        timeline: timeline(report, &[]),
     }
 }

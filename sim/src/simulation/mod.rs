@@ -22,6 +22,7 @@ use crate::host::app::{
 };
 use crate::scenario::{PartName, Script};
 
+mod debug;
 mod failure;
 mod invocation;
 mod isolation;
@@ -413,7 +414,8 @@ impl<S: Debug + Send + 'static> Simulation<S> {
         }
         Runner {
             executor,
-            isolation: application.options.is_isolated.then_some(isolation),
+            isolation,
+            is_isolated: application.options.is_isolated,
             mode: self.mode,
             knobs: application.knobs.clone(),
             deployed,

@@ -35,7 +35,7 @@ impl Runner {
             shrunk = self.check(&scenario, true)?;
         }
         if !shrunk.has_failed() {
-            return Err(Failure::nondeterministic(outcome, &shrunk, self.isolation.is_some()));
+            return Err(Failure::nondeterministic(outcome, &shrunk, self.is_isolated));
         }
         let mut failure = self.explain(&scenario, &shrunk, self.save(&scenario, &shrunk), None)?;
         if !is_minimal {
@@ -152,7 +152,7 @@ impl Runner {
             show(&file),
             show(&timeline),
             match &file {
-                Ok(file) => self.invocation.replay_command(file),
+                Ok(file) => self.invocation.replay_commands(file),
                 Err(_) => format!("save this as that file:\n{}", scenario.to_toml()),
             },
         );

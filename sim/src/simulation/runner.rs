@@ -26,8 +26,9 @@ const LONGEST_FOLLOWED_TTL: Duration = Duration::from_secs(120);
 
 pub(super) struct Runner {
     pub(super) executor: Executor,
-    /// Set if each run has a process of its own.
-    pub(super) isolation: Option<Isolation>,
+    pub(super) isolation: Isolation,
+    /// Whether each run has a process of its own.
+    pub(super) is_isolated: bool,
     pub(super) deployed: Deployed,
     pub(super) mode: Mode,
     /// The knobs that seeds may lower, besides the built-in ones.
@@ -75,10 +76,8 @@ pub(super) struct Totals {
 
 impl Totals {
     fn add(&mut self, outcome: &Outcome) {
-        for (_, error) in
-            outcome.lines.iter().filter_map(|(.., words)| words.split_once(": fails: "))
-        {
-            *self.client_errors.entry(error.to_owned()).or_default() += 1;
+        for (error, count) in &outcome.summary.errors {
+            *self.client_errors.entry(error.clone()).or_default() += count;
         }
         for warning in &outcome.summary.warnings {
             let seeds = self.warnings.entry(warning.kind.clone()).or_default();
@@ -92,6 +91,14 @@ impl Totals {
 
 impl Runner {
     pub(super) fn run(mut self) -> Result<(), Failure> {
+        if let Some(at) = self.invocation.breakpoint.take() {
+            self.survey()?;
+            let scenario = match self.invocation.seeds.clone().next() {
+                Some(seed) => self.scenario(seed),
+                None => self.load(&self.invocation.files[0]).map_err(Failure::other)?,
+            };
+            return self.debug(&scenario, &at);
+        }
         let mut failures = self.replay_files()?;
         if failures.is_empty() || self.keeps_going {
             self.survey()?;
@@ -302,7 +309,7 @@ impl Runner {
         if again.hash == outcome.hash {
             Ok(outcome)
         } else {
-            Err(Failure::nondeterministic(&outcome, &again, self.isolation.is_some()))
+            Err(Failure::nondeterministic(&outcome, &again, self.is_isolated))
         }
     }
 
@@ -313,14 +320,15 @@ impl Runner {
         job: &Job,
         give_up: Option<Arc<AtomicBool>>,
     ) -> Result<Outcome, Failure> {
-        let outcome = match &self.isolation {
-            Some(isolation) => isolation.run(self.invocation.test.as_deref(), scenario, job),
-            None => self.executor.run(scenario, job, BTreeMap::new(), give_up),
+        let outcome = if self.is_isolated {
+            self.isolation.run(self.invocation.test.as_deref(), scenario, job)
+        } else {
+            self.executor.run(scenario, job, BTreeMap::new(), give_up)
         };
         let outcome = outcome.map_err(|text| {
             Failure::other(format!(
                 "{text}\nreplay:   {}",
-                self.invocation.seed_command(scenario.seed)
+                self.invocation.seed_commands(scenario.seed)
             ))
         })?;
         for (flag, is_set) in self.executor.flags.iter().zip(&outcome.flags) {

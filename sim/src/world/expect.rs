@@ -4,7 +4,7 @@ use lessor::{LeaseId, MemberId, Request, RequestError, Response};
 
 use super::World;
 use super::parts::calls::Caller;
-use crate::judge::Kind;
+use crate::judge::{Kind, Subject, Topic};
 use crate::model::text;
 use crate::record::report::Unmet;
 use crate::scenario::{AtMoment, Expectation};
@@ -82,7 +82,15 @@ impl World {
         let secs = self.now().as_secs();
         let millis = self.now().subsec_millis();
         let words = format!("line {line}: at {secs}.{millis:03} {found}, which was not expected");
-        self.record_unmet(found, Unmet { line, at: self.now(), lease, words });
+        let subjects = match &expect.what {
+            Expectation::At { what: AtMoment::Holder(item, _), .. } => vec![Subject::item(item)],
+            Expectation::At { what: AtMoment::Primary(_), .. } => vec![Subject::Topic(Topic::Role)],
+            Expectation::At { what: AtMoment::Leases(_), .. } => {
+                [Topic::Entry, Topic::Expiry].map(Subject::Topic).into()
+            }
+            Expectation::At { .. } | Expectation::Expired { .. } => Vec::new(),
+        };
+        self.record_unmet(found, Unmet { line, at: self.now(), lease, words }, subjects);
     }
 
     /// Checks the expected numbers of expired leases per interval.
@@ -104,7 +112,8 @@ impl World {
                         let words = format!("line {}: {found}", expect.line);
                         let line = expect.line;
                         let at = self.now();
-                        self.record_unmet(&found, Unmet { line, at, lease: None, words });
+                        let unmet = Unmet { line, at, lease: None, words };
+                        self.record_unmet(&found, unmet, vec![Subject::Topic(Topic::Expiry)]);
                     }
                     start = end;
                 }
@@ -112,15 +121,15 @@ impl World {
         }
     }
 
-    fn record_unmet(&mut self, found: &str, unmet: Unmet) {
+    fn record_unmet(&mut self, found: &str, unmet: Unmet, subjects: Vec<Subject>) {
         self.emit(None, Kind::Expected { found, met: false, line: unmet.line, lease: unmet.lease });
-        self.observers.add_unmet(unmet);
+        self.observers.add_unmet(unmet, subjects);
     }
 
     /// Checks what the scenario expects of its whole duration.
     pub(super) fn check_expectations(&mut self) {
         for (found, unmet) in self.steps.unexpected_answers(self.now()) {
-            self.record_unmet(&found, unmet);
+            self.record_unmet(&found, unmet, vec![Subject::Topic(Topic::Response)]);
         }
         self.check_expired();
         if self.allows_faults()

@@ -7,7 +7,7 @@ use super::World;
 use super::parts::levels::Resource;
 use super::parts::observers::Unseen;
 use super::parts::process::ProcessState;
-use crate::judge::{Broken, Kind, Property};
+use crate::judge::{Finding, Kind, Property};
 use crate::model::{Metric, Metrics};
 use crate::record::report::Panic;
 use crate::scenario::FaultKind;
@@ -127,7 +127,7 @@ impl World {
         let what = format!(
             "expected the tasks of member {member} to wait or make progress, but one spins: {polls} polls without an event"
         );
-        self.report_violation(Broken::new(Property::S12, what));
+        self.report_violation(Finding::new(Property::S12, what));
     }
 
     /// The run has ended in a panic.

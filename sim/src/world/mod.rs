@@ -22,10 +22,10 @@ use self::parts::observers::Observers;
 use self::parts::run::{Phase, Run};
 use self::parts::steps::{Steps, Task};
 use crate::env::lessee::Lessee;
-use crate::judge::{ClusterEvent, Event, Finding, Kind, Registry, Role};
+use crate::judge::{ClusterEvent, Event, Finding, Kind, Registry, Role, Topic};
 use crate::record::events::Detail;
 use crate::record::recorder::WithRole;
-use crate::record::trace::Focus;
+use crate::record::trace::{Focus, Line};
 use crate::scenario::{Expectation, Script};
 
 mod audit;
@@ -105,8 +105,9 @@ impl World {
             levels: Levels::default(),
             observers: Observers::new(scenario),
         };
-        for line in scenario.summary() {
-            world.observers.recorder_mut().show_line(Duration::ZERO, "setup", line);
+        for words in scenario.summary() {
+            let line = Line { at: Duration::ZERO, member: None, kind: "setup", words };
+            world.observers.recorder_mut().show(line, Topic::Setup.into());
         }
         world.plan_scenario();
         for member in world.members() {
@@ -185,6 +186,11 @@ impl World {
         self.run.stop_at(is_early.then_some(until));
     }
 
+    /// Calls the debugger's breakpoint at this step.
+    pub(crate) fn break_at(&mut self, step: u64) {
+        self.observers.break_at(step);
+    }
+
     /// Reseeds the RNGs after a given time.
     pub(crate) fn fork(&mut self, fork: Fork) {
         self.run.fork_at(fork);
@@ -242,7 +248,7 @@ impl World {
         self.drain_log();
         if self.run.until().is_some_and(|until| self.now() >= until) && !self.has_ended() {
             self.run.stop();
-            self.observers.oracle_mut().tell_deviation();
+            self.observers.report_deviation();
             self.observers.recorder_mut().finish(self.run.now());
         }
         if self.now() >= self.scenario.duration
@@ -335,9 +341,9 @@ impl World {
     }
 
     /// Ends the run with a violation that no event has caused.
-    pub(crate) fn report_violation(&mut self, finding: impl Into<Finding>) {
+    pub(crate) fn report_violation(&mut self, finding: Finding) {
         if !self.has_ended() {
-            self.observers.report_violation(self.now(), finding.into());
+            self.observers.report_violation(self.now(), finding);
         }
     }
 

@@ -10,7 +10,7 @@ use lessor_raft::machine::SavedLog;
 
 use super::World;
 use crate::env::disk::FaultyDisk;
-use crate::judge::{Broken, Property};
+use crate::judge::{Finding, Property};
 use crate::model::{HostData, text};
 
 /// What a crash image holds.
@@ -55,7 +55,7 @@ impl World {
     fn verify_cluster(
         &mut self,
         recover: impl Fn(&FaultyDisk, u64) -> Recovery,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Finding> {
         let mut logs = BTreeMap::new();
         for member in self.members() {
             let seed = self.machines.draw_for_disk();
@@ -69,7 +69,7 @@ impl World {
         logs.iter().try_for_each(|(member, log)| self.verify_candidate(*member, log, &logs))
     }
 
-    fn verify_image(&self, member: MemberId, image: Recovery) -> Result<Option<SavedLog>, Broken> {
+    fn verify_image(&self, member: MemberId, image: Recovery) -> Result<Option<SavedLog>, Finding> {
         let Recovered { stored, data, log, detached } = image.map_err(|error| {
             broken(Property::S4b, member, format!("would not recover: {error}"))
         })?;
@@ -114,7 +114,7 @@ impl World {
         member: MemberId,
         log: &SavedLog,
         all: &BTreeMap<MemberId, SavedLog>,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Finding> {
         let oracle = self.observers.oracle();
         let committed = oracle.last_committed();
         // Only founders know the voters before their first entry.
@@ -146,7 +146,7 @@ impl World {
     }
 }
 
-fn broken(property: Property, member: MemberId, what: impl std::fmt::Display) -> Broken {
+fn broken(property: Property, member: MemberId, what: impl std::fmt::Display) -> Finding {
     let what = format!("after a power cut the store of member {member} {what}");
-    Broken { member: Some(member), ..Broken::new(property, what) }
+    Finding::new(property, what).of(member)
 }

@@ -15,6 +15,8 @@ use crate::env::packet::Content;
 use crate::env::raft::{Note, Raft};
 use crate::judge::Kind;
 use crate::model::{HostData, State};
+use crate::record::evidence::conditions::Leaderless;
+use crate::scenario::PartName;
 use crate::scenario::{CrashWhen, FaultKind};
 
 impl World {
@@ -35,6 +37,24 @@ impl World {
             self.send_datagram(Content::Raft(envelope));
         }
         self.watch_leader();
+        if self.observers.logs_events() {
+            self.observers.set_leaderless(self.now(), self.leaderless());
+        }
+    }
+
+    /// Why the log cannot commit; `None` if it has a leader with a quorum, or if the host does not use it.
+    fn leaderless(&self) -> Option<Leaderless> {
+        if self.is_led() || !self.observers.sees(Unseen::Log) {
+            return None;
+        }
+        let elects = self.scenario.log_name != PartName::MODELLED
+            || self.scenario.upkeep.election_timeout.is_some()
+            || !self.allows_faults();
+        Some(match self.log.leader().filter(|leader| self.machines.is_up(*leader)) {
+            Some(leader) => Leaderless::CutOff(leader),
+            None if elects => Leaderless::Electing,
+            None => Leaderless::NotElecting,
+        })
     }
 
     /// Calls `call` with the modelled log, if the scenario uses it.

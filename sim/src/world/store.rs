@@ -10,7 +10,7 @@ use super::parts::storage::Medium;
 use super::{HostAction, World};
 use crate::env::disk::{Counters, FaultyDisk};
 use crate::judge::health::Part;
-use crate::judge::{Broken, Exchange, Kind, Property};
+use crate::judge::{Exchange, Finding, Kind, Property};
 use crate::model::HostData;
 use crate::scenario::FaultKind;
 use crate::scenario::operation::Disruption;
@@ -95,7 +95,7 @@ impl World {
         if is_edited {
             let what =
                 format!("expected member {member} to reject its edited store, but it opened");
-            self.report_violation(Broken::new(Property::S4d, what));
+            self.report_violation(Finding::new(Property::S4d, what));
         }
         if let Some(data) = data {
             self.check_host_data(member, data);

@@ -1,5 +1,6 @@
 //! etcd's messages as text, by key, lease and revision. Not a stable API.
 
+use lessor::LeaseId;
 use lessor_etcd::proto::etcdserverpb::compare::TargetUnion;
 use lessor_etcd::proto::etcdserverpb::request_op::Request as Operation;
 use lessor_etcd::proto::etcdserverpb::watch_request::RequestUnion;
@@ -15,6 +16,7 @@ use lessor_etcd::proto::v3electionpb::{
     CampaignResponse, LeaderRequest, LeaderResponse, ResignRequest,
 };
 use lessor_etcd::proto::v3lockpb::{LockRequest, UnlockRequest};
+use lessor_sim::server::{KeyRange, Note, NoteKind};
 use prost::Message;
 
 /// What a request is about.
@@ -24,48 +26,117 @@ pub(crate) struct Subject {
     /// The name of the lock or election, for a `Lock` or `Campaign` request.
     pub(crate) name: Vec<u8>,
     pub(crate) may_write: bool,
-}
-
-/// A request's line in a trace.
-pub fn call(method: &str, message: &impl Message) -> String {
-    format!("{method} {}", request(method, &message.encode_to_vec()).text)
+    pub(crate) keys: Vec<KeyRange>,
+    pub(crate) leases: Vec<i64>,
 }
 
 /// Describes an encoded request. Messages whose first fields are the same share a decoder.
 pub(crate) fn request(method: &str, message: &[u8]) -> Subject {
-    let mut name = Vec::new();
+    let mut subject = Subject::default();
     let (text, may_write) = match method {
-        "Range" => (range(&decode(message)), false),
-        "Put" => (put(&decode(message)), true),
-        "DeleteRange" => (delete(&decode(message)), true),
-        "Txn" => (txn(&decode(message)), true),
+        "Range" => (subject.range(&decode(message)), false),
+        "Put" => (subject.put(&decode(message)), true),
+        "DeleteRange" => (subject.delete(&decode(message)), true),
+        "Txn" => (subject.txn(&decode(message)), true),
         "Compact" => (format!("revision {}", decode::<CompactionRequest>(message).revision), true),
-        "Watch" => (watch(&decode(message)), false),
+        "Watch" => (subject.watch(&decode(message)), false),
         "LeaseGrant" => (format!("TTL {}", decode::<LeaseGrantRequest>(message).ttl), false),
         "LeaseRevoke" | "LeaseKeepAlive" | "LeaseTimeToLive" => {
-            (format!("lease {}", decode::<LeaseRevokeRequest>(message).id), method == "LeaseRevoke")
+            let lease = decode::<LeaseRevokeRequest>(message).id;
+            subject.leases.push(lease);
+            (format!("lease {lease}"), method == "LeaseRevoke")
         }
         "Lock" | "Campaign" => {
-            let request: LockRequest = decode(message);
-            name = request.name;
-            (format!("{}{}", key(&name), with_lease(request.lease)), true)
+            let LockRequest { name, lease } = decode(message);
+            subject.name.clone_from(&name);
+            (subject.queue(&name) + &subject.lease(lease), true)
         }
-        "Unlock" => (key(&decode::<UnlockRequest>(message).key), true),
-        "Proclaim" | "Resign" => {
-            (key(&decode::<ResignRequest>(message).leader.unwrap_or_default().key), true)
-        }
-        "Leader" | "Observe" => (key(&decode::<LeaderRequest>(message).name), false),
+        "Unlock" => (subject.keys(&decode::<UnlockRequest>(message).key, &[]), true),
+        "Proclaim" | "Resign" => (
+            subject.keys(&decode::<ResignRequest>(message).leader.unwrap_or_default().key, &[]),
+            true,
+        ),
+        "Leader" | "Observe" => (subject.queue(&decode::<LeaderRequest>(message).name), false),
         _ => (String::new(), false),
     };
-    Subject { text, name, may_write }
+    Subject { text, may_write, ..subject }
 }
 
-/// Describes an encoded response. If it grants a lock or a leadership, this also returns the revision of that grant.
-pub(crate) fn response(method: &str, message: &[u8]) -> (String, Option<i64>) {
-    // Every response begins with its header.
-    let header: ResponseHeader = decode::<LeaseRevokeResponse>(message).header.unwrap_or_default();
-    let revision = format!("revision {}", header.revision);
-    let text = match method {
+/// Each method returns the text of a part of a request, and records the keys and leases that it names.
+impl Subject {
+    fn keys(&mut self, start: &[u8], end: &[u8]) -> String {
+        self.keys.push(KeyRange::new(start, end));
+        keys(start, end)
+    }
+
+    fn queue(&mut self, name: &[u8]) -> String {
+        self.keys.push(KeyRange::prefix(&[name, b"/"].concat()));
+        self.keys(name, &[])
+    }
+
+    fn lease(&mut self, lease: i64) -> String {
+        self.leases.push(lease);
+        with_lease(lease)
+    }
+
+    fn range(&mut self, request: &RangeRequest) -> String {
+        let at = if request.revision > 0 {
+            format!(" of revision {}", request.revision)
+        } else {
+            String::new()
+        };
+        let local = if request.serializable { " (serializable)" } else { "" };
+        self.keys(&request.key, &request.range_end) + &at + local
+    }
+
+    fn put(&mut self, request: &PutRequest) -> String {
+        self.keys(&request.key, &[]) + &self.lease(request.lease)
+    }
+
+    fn delete(&mut self, request: &DeleteRangeRequest) -> String {
+        self.keys(&request.key, &request.range_end)
+    }
+
+    fn txn(&mut self, request: &TxnRequest) -> String {
+        self.keys.extend(request.compare.iter().map(|it| KeyRange::new(&it.key, &it.range_end)));
+        let conditions = list(request.compare.iter().map(comparison), "true");
+        let text = format!("if {conditions} then {}", self.operations(&request.success));
+        if request.failure.is_empty() {
+            return text;
+        }
+        format!("{text} else {}", self.operations(&request.failure))
+    }
+
+    fn operations(&mut self, operations: &[RequestOp]) -> String {
+        let operation = |operation: &RequestOp| match &operation.request {
+            Some(Operation::RequestRange(request)) => format!("get {}", self.range(request)),
+            Some(Operation::RequestPut(request)) => format!("put {}", self.put(request)),
+            Some(Operation::RequestDeleteRange(request)) => {
+                format!("delete {}", self.delete(request))
+            }
+            Some(Operation::RequestTxn(request)) => format!("({})", self.txn(request)),
+            None => "txn".to_owned(),
+        };
+        list(Vec::from_iter(operations.iter().map(operation)).into_iter(), "nothing")
+    }
+
+    fn watch(&mut self, request: &WatchRequest) -> String {
+        let Some(RequestUnion::CreateRequest(create)) = &request.request_union else {
+            return String::new();
+        };
+        let from = if create.start_revision > 0 {
+            format!("revision {}", create.start_revision)
+        } else {
+            "now".to_owned()
+        };
+        format!("{} from {from}", self.keys(&create.key, &create.range_end))
+    }
+}
+
+/// Describes an encoded response.
+pub(crate) fn response(method: &str, message: &[u8]) -> String {
+    let revision = format!("revision {}", header(message).revision);
+    match method {
         "Range" => {
             let keys = decode::<RangeResponse>(message).kvs;
             format!("{}, {revision}", list(keys.iter().map(|found| key(&found.key)), "no key"))
@@ -75,7 +146,11 @@ pub(crate) fn response(method: &str, message: &[u8]) -> (String, Option<i64>) {
         }
         "Txn" if decode::<TxnResponse>(message).succeeded => format!("succeeded, {revision}"),
         "Txn" => format!("comparison failed, {revision}"),
-        "Watch" => watched(&decode(message), &revision),
+        "Watch" => {
+            let response: WatchResponse = decode(message);
+            let id = Some(response.watch_id).filter(|id| *id > 0);
+            id.map_or(String::new(), |id| format!("watch {id}: ")) + &watched(&response, &revision)
+        }
         "LeaseGrant" => {
             let LeaseGrantResponse { id, ttl, .. } = decode(message);
             format!("lease {id}, TTL {ttl}")
@@ -88,13 +163,21 @@ pub(crate) fn response(method: &str, message: &[u8]) -> (String, Option<i64>) {
             key(&decode::<LeaderResponse>(message).kv.unwrap_or_default().value)
         ),
         _ => revision,
-    };
-    let token = match method {
-        "Lock" => Some(header.revision),
+    }
+}
+
+/// The revision at which an encoded response grants a lock or a leadership, if it does.
+pub(crate) fn token(method: &str, message: &[u8]) -> Option<i64> {
+    match method {
+        "Lock" => Some(header(message).revision),
         "Campaign" => decode::<CampaignResponse>(message).leader.map(|leader| leader.rev),
         _ => None,
-    };
-    (text, token)
+    }
+}
+
+/// Every response begins with its header.
+fn header(message: &[u8]) -> ResponseHeader {
+    decode::<LeaseRevokeResponse>(message).header.unwrap_or_default()
 }
 
 pub(crate) fn decode<T: Message + Default>(message: &[u8]) -> T {
@@ -138,34 +221,6 @@ fn list(all: impl ExactSizeIterator<Item = String>, empty: &str) -> String {
     }
 }
 
-fn range(request: &RangeRequest) -> String {
-    let at = if request.revision > 0 {
-        format!(" of revision {}", request.revision)
-    } else {
-        String::new()
-    };
-    keys(&request.key, &request.range_end) + &at
-}
-
-fn put(request: &PutRequest) -> String {
-    key(&request.key) + &with_lease(request.lease)
-}
-
-fn delete(request: &DeleteRangeRequest) -> String {
-    keys(&request.key, &request.range_end)
-}
-
-fn txn(request: &TxnRequest) -> String {
-    let operation = |operation: &RequestOp| match &operation.request {
-        Some(Operation::RequestRange(request)) => format!("get {}", range(request)),
-        Some(Operation::RequestPut(request)) => format!("put {}", put(request)),
-        Some(Operation::RequestDeleteRange(request)) => format!("delete {}", delete(request)),
-        Some(Operation::RequestTxn(_)) | None => "txn".to_owned(),
-    };
-    let conditions = list(request.compare.iter().map(comparison), "true");
-    format!("if {conditions} then {}", list(request.success.iter().map(operation), "nothing"))
-}
-
 fn comparison(compare: &Compare) -> String {
     let (target, value) = match &compare.target_union {
         Some(TargetUnion::Version(version)) => ("version", version.to_string()),
@@ -180,25 +235,23 @@ fn comparison(compare: &Compare) -> String {
     format!("{target}({}) {} {value}", key(&compare.key), sign.unwrap_or(&"?"))
 }
 
-fn watch(request: &WatchRequest) -> String {
-    let Some(RequestUnion::CreateRequest(create)) = &request.request_union else {
-        return String::new();
-    };
-    let from = if create.start_revision > 0 {
-        format!("revision {}", create.start_revision)
-    } else {
-        "now".to_owned()
-    };
-    format!("{} from {from}", keys(&create.key, &create.range_end))
-}
-
-/// Describes the events of one revision.
-pub(crate) fn write(events: &[Event]) -> String {
+/// The line for the events of one revision.
+#[must_use]
+pub fn write(revision: i64, events: &[Event]) -> Note {
+    let changed = || events.iter().filter_map(|event| event.kv.as_ref());
     let change = |event: &Event| {
         let KeyValue { key: changed, lease, .. } = event.kv.clone().unwrap_or_default();
         format!("{} {}{}", verb(event), key(&changed), with_lease(lease))
     };
-    list(events.iter().map(change), "nothing")
+    Note {
+        text: format!(
+            "etcd applies revision {revision}: {}",
+            list(events.iter().map(change), "nothing")
+        ),
+        kind: NoteKind::Write,
+        keys: changed().map(|kv| KeyRange::new(&kv.key, &[])).collect(),
+        leases: changed().filter_map(|kv| LeaseId::new(kv.lease)).collect(),
+    }
 }
 
 fn verb(event: &Event) -> &'static str {

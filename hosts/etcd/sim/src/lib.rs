@@ -33,6 +33,8 @@ mod frame;
 mod grpc;
 mod member;
 mod monitor;
+#[doc(hidden)]
+pub mod rpc;
 
 #[cfg(not(tokio_unstable))]
 compile_error!(

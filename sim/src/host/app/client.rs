@@ -188,8 +188,7 @@ impl<S: Debug + Send + 'static> Client<S> {
         let shared = &self.process.shared;
         let client = self.process.client;
         let label = label.into();
-        let note =
-            |outcome| shared.world().client_note(client, "call", &format!("{label} {outcome}"));
+        let note = |outcome| self.process.note_error(&format!("{label} {outcome}"));
         match shared.update(|world| world.client_tries(client, &label)) {
             None => return Ok(self.call(label, operation).await),
             Some(CallFault::Hangs) => {

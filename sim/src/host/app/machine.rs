@@ -22,6 +22,7 @@ use super::{Client, process};
 pub use crate::env::disk::Volume;
 use crate::env::disk::{DiskFiles, FaultyDisk};
 use crate::host::socket::Socket;
+use crate::judge::Topic;
 use crate::scenario::operation::{Activity, Procedure};
 use crate::scenario::{ScriptStep, Unsynced};
 
@@ -108,7 +109,12 @@ impl Host {
 
     /// Adds a line to the host's lane in the timeline.
     pub fn note(&self, text: &str) {
-        self.operator.shared.world().client_note(self.client, "process", text);
+        self.operator.shared.world().client_note_about(
+            self.client,
+            "process",
+            text,
+            Topic::Operation.into(),
+        );
     }
 
     /// Partitions this host from the others for `lasts`. Their bytes are delayed, not lost.

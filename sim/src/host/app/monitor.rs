@@ -5,10 +5,12 @@ use std::any::Any;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lessor::{Item, LogIndex, MemberId};
+use lessor::{Item, LeaseId, LogIndex, MemberId};
 
 use super::process::Process;
 use crate::host::socket::{Decoder, Link};
+use crate::judge::{KeyRange, Subject, Topic};
+use crate::record::tag::Tag;
 use crate::scenario::client_fault::ClientWindow;
 use crate::world::{Route, Warning};
 
@@ -55,13 +57,51 @@ pub enum Observation<'a> {
     /// The client has acquired this lock or leadership, with this token.
     Acquired(Item, LogIndex),
     /// A line for the client's lane in the timeline.
-    Call(&'a str),
+    Call(Note),
     /// The client's server has imitated this behaviour of etcd. A failure report lists these first.
     Deviation(&'a str),
 }
 
-/// Begins the text of an [`Observation::Deviation`] in the trace.
-pub(crate) const DEVIATION: &str = "as in etcd, ";
+/// A line of the trace, with what it is about.
+pub struct Note {
+    /// The line's text.
+    pub text: String,
+    /// The kind of event.
+    pub kind: NoteKind,
+    /// The keys that it concerns. A lock or an election counts as its name.
+    pub keys: Vec<KeyRange>,
+    /// The leases that it concerns.
+    pub leases: Vec<LeaseId>,
+}
+
+/// What a [`Note`] reports. A failure's evidence has room for some of each kind.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum NoteKind {
+    /// A request or a response.
+    Call,
+    /// A renew that was sent or has succeeded.
+    Renew,
+    /// A failed call, a broken connection or a lost lease.
+    Error,
+    /// A write that the cluster has applied.
+    Write,
+    /// A compaction of the history.
+    Compaction,
+}
+
+impl Note {
+    pub(super) fn tag(&self) -> Tag {
+        let topic = match self.kind {
+            NoteKind::Call => Topic::Call,
+            NoteKind::Renew => Topic::Renew,
+            NoteKind::Error => Topic::Error,
+            NoteKind::Write => Topic::Write,
+            NoteKind::Compaction => Topic::Compaction,
+        };
+        let leases = self.leases.iter().copied().map(Subject::Lease);
+        Tag::new(topic, leases.chain(self.keys.iter().cloned().map(Subject::Keys)))
+    }
+}
 
 /// One process of a client.
 #[derive(Clone)]
@@ -104,9 +144,16 @@ impl Caller {
             Observation::Grant(ttl) => world.client_asks_for_lease(*ttl),
             Observation::Response(rpc) => world.client_reaches_in(client, Response, Some(rpc)),
             Observation::Acquired(name, token) => world.client_acquires(client, name, *token, None),
-            Observation::Call(text) => world.client_note(client, "call", text),
+            Observation::Call(note) => {
+                world.client_note_about(client, "call", &note.text, note.tag())
+            }
             Observation::Deviation(text) => {
-                world.client_note(client, "call", &format!("{DEVIATION}{text}"));
+                world.client_note_about(
+                    client,
+                    "call",
+                    &format!("as in etcd, {text}"),
+                    Topic::Imitation.into(),
+                );
             }
         });
     }

@@ -168,10 +168,10 @@ impl ClientNetwork {
         from_port: u16,
     ) -> io::Result<Socket> {
         let socket = self.dial(process, name, target, from_port).await;
-        let outcome = socket
-            .as_ref()
-            .map_or_else(ToString::to_string, |_| format!("connects to {name}:{}", target.port));
-        process.note("call", &outcome);
+        match &socket {
+            Ok(_) => process.note("call", &format!("connects to {name}:{}", target.port)),
+            Err(error) => process.note_error(&error.to_string()),
+        }
         socket
     }
 

@@ -17,6 +17,7 @@ use super::sandbox::{Contained, Sandbox};
 use super::{addresses, logging};
 use crate::host::{Shared, lock};
 use crate::judge::RecipeEvent;
+use crate::judge::Topic;
 use crate::scenario::client_fault::ClientWindow;
 
 #[derive(Clone)]
@@ -109,6 +110,11 @@ impl Process {
     /// no effect.
     pub(super) fn is_alive(&self) -> bool {
         !self.alive.is_closed()
+    }
+
+    /// Like [`note`](Self::note), for a call that has failed.
+    pub(super) fn note_error(&self, text: &str) {
+        self.shared.world().client_note_about(self.client, "call", text, Topic::Error.into());
     }
 
     /// Adds a line to the client's lane in the timeline.

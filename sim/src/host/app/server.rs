@@ -21,8 +21,7 @@ use tokio::sync::{Notify, Semaphore, mpsc};
 
 use super::Client;
 use super::addresses::{SERVER_PORT, split};
-pub(crate) use super::monitor::DEVIATION;
-pub use super::monitor::{Caller, Connection, Monitor, Observation};
+pub use super::monitor::{Caller, Connection, Monitor, Note, NoteKind, Observation};
 use super::net::{ClientNetwork, Origin};
 use super::process::Process;
 use super::supervisor::Responders;
@@ -32,6 +31,7 @@ use crate::host::seat::{Service, Services};
 use crate::host::socket::Socket;
 pub use crate::host::socket::{ConnectionEnd, Decoder};
 use crate::host::{Shared, SimRuntime, lock};
+pub use crate::judge::KeyRange;
 pub use crate::scenario::behaviour::{Behaviour, Occurrence};
 pub use crate::world::Warning;
 use crate::world::World;
@@ -106,8 +106,9 @@ impl Machine {
     }
 
     /// Shows a write that the cluster has applied.
-    pub fn note_write(&self, text: String) {
-        self.process.runtime.shared.world().note_write_applied(text);
+    pub fn note_write(&self, note: Note) {
+        let tag = note.tag();
+        self.process.runtime.shared.world().note_write_applied(note.text, tag);
     }
 
     /// How much longer an operation on the member's disk hangs.

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, TryLockError};
 use std::time::Duration;
 
 use crate::host::{Shared, lock};
-use crate::judge::Finding;
+use crate::judge::{Finding, Subject};
 use crate::record::trace::shortened;
 
 /// What a condition sees of the run besides the state; see
@@ -108,7 +108,7 @@ impl<S: Debug> RunState<S> {
         let value = lock(&self.value);
         let text = format!("{value:?}");
         shared.world().application_ends(text);
-        self.check(shared, &value, true);
+        self.check(shared, &value, None);
     }
 
     pub(super) fn access<T>(
@@ -122,6 +122,7 @@ impl<S: Debug> RunState<S> {
             "`Client::state` was called within `state` or `call`; use that closure's argument"
         );
         self.is_exercised.store(true, Ordering::Relaxed);
+        shared.world().client_accesses_state();
         let mut value = lock(&self.value);
         let result = access(&mut value);
         if shared.world().explains_failure() {
@@ -132,11 +133,12 @@ impl<S: Debug> RunState<S> {
                 *shown = text;
             }
         }
-        self.check(shared, &value, false);
+        self.check(shared, &value, Some(client));
         result
     }
 
-    fn check(&self, shared: &Shared, value: &S, is_end: bool) {
+    /// `client` has just accessed the state; `None` at the end of the run.
+    fn check(&self, shared: &Shared, value: &S, client: Option<usize>) {
         // Destructors still access the state after the run.
         if shared.world().has_ended() {
             return;
@@ -147,7 +149,7 @@ impl<S: Debug> RunState<S> {
         {
             let is_violated = match when {
                 When::Always => !holds(value, &status),
-                When::AtTheEnd => is_end && !holds(value, &status),
+                When::AtTheEnd => client.is_none() && !holds(value, &status),
                 When::Sometimes(is_reached) => {
                     // Evaluate the condition even after it has been reached, in case it has a side effect on the run.
                     is_reached.fetch_or(holds(value, &status), Ordering::Relaxed);
@@ -157,9 +159,14 @@ impl<S: Debug> RunState<S> {
             if is_violated {
                 let state = || shortened(&format!("{value:?}"), 2_000);
                 let explained = explain.as_ref().and_then(|explain| explain(value));
+                let client =
+                    client.map(|it| Subject::Client(shared.world().clients.name(it).to_owned()));
+                // A condition that explains itself has checked a response.
+                let call = explained.is_some().then_some(Subject::LastCall);
                 let finding = Finding {
-                    id: format!("A{number}"),
-                    title: name.clone(),
+                    id: format!("A{number}").into(),
+                    title: name.as_str().into(),
+                    subjects: client.into_iter().chain(call).collect(),
                     is_liveness: matches!(when, When::AtTheEnd),
                     message: explained.map_or_else(
                         || format!("the invariant does not hold for {}", state()),

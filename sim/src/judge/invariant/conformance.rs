@@ -10,13 +10,13 @@
 
 use strum::VariantArray;
 
-use super::{Broken, Fact, Invariant, Judgements, Property, Scene};
+use super::{Fact, FactCheck, Finding, Judgements, Property, Scene};
 use crate::model::{Metric, Metrics};
 
 #[derive(Debug, Default)]
 pub(super) struct Conformance;
 
-impl Invariant for Conformance {
+impl FactCheck for Conformance {
     wants!(Deviated Panicked Recorded Shows Stands Timer Twin);
 
     fn observe(
@@ -24,24 +24,24 @@ impl Invariant for Conformance {
         _: &Scene<'_>,
         fact: &Fact<'_>,
         checks: &mut Judgements,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Finding> {
         match fact {
-            Fact::Twin { differs: None, .. } => checks.hold(&[Property::S12]),
+            Fact::Twin { differs: None, .. } => checks.pass(&[Property::S12]),
             Fact::Twin { differs: Some(what), lease } => {
-                Err(Broken::new(Property::S12, what.clone()).about(*lease))
+                Err(Finding::new(Property::S12, what.clone()).about(*lease))
             }
             Fact::Timer { idle: true } => {
                 let what = "expected an idle timer to advance, but it is due again immediately";
-                Err(Broken::new(Property::S12, what.to_owned()))
+                Err(Finding::new(Property::S12, what.to_owned()))
             }
-            Fact::Stands { .. } => checks.hold(&[Property::S15]),
-            Fact::Panicked { what } => Err(Broken::new(Property::S15, (*what).to_owned())),
-            Fact::Recorded { differs: None } => checks.hold(&[Property::S21]),
-            Fact::Recorded { differs: Some(what) } => Err(Broken::new(Property::S21, what.clone())),
+            Fact::Stands { .. } => checks.pass(&[Property::S15]),
+            Fact::Panicked { what } => Err(Finding::new(Property::S15, (*what).to_owned())),
+            Fact::Recorded { differs: None } => checks.pass(&[Property::S21]),
+            Fact::Recorded { differs: Some(what) } => {
+                Err(Finding::new(Property::S21, what.clone()))
+            }
             Fact::Shows { shown, least, most } => check_metrics(shown, least, most, checks),
-            Fact::Deviated(deviation) => {
-                Err(Broken::new(Property::SPEC, deviation.to_string()).about(deviation.lease))
-            }
+            Fact::Deviated(deviation) => Err(Finding::from(*deviation)),
             _ => Ok(()),
         }
     }
@@ -52,11 +52,11 @@ fn check_metrics(
     least: &Metrics,
     most: &Metrics,
     checks: &mut Judgements,
-) -> Result<(), Broken> {
+) -> Result<(), Finding> {
     let is_wrong =
         |metric: &&Metric| !(least[**metric]..=most[**metric]).contains(&shown[**metric]);
     let Some(&metric) = Metric::VARIANTS.iter().find(is_wrong) else {
-        return checks.hold(&[Property::S23]);
+        return checks.pass(&[Property::S23]);
     };
     let name: &str = metric.into();
     let shown = shown[metric];
@@ -66,7 +66,7 @@ fn check_metrics(
         (_, most) => ("at most ", most),
     };
     let what = format!("expected {name} to be {bound}{right}, got {shown}");
-    Err(Broken::new(Property::S23, what))
+    Err(Finding::new(Property::S23, what))
 }
 
 #[cfg(test)]

@@ -9,8 +9,8 @@ use lessor::{
     Proposal, Request, Response, Term, Transaction, Ttl,
 };
 
-use super::{Broken, Fact, Invariant, Judgements, Property, Scene};
-use crate::judge::{Check, Checker};
+use super::{Fact, FactCheck, Finding, Judgements, Property, Scene};
+use crate::judge::{Broken, Check, Checker};
 use crate::model::State;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -53,7 +53,7 @@ impl<I: Default> Default for History<I> {
     }
 }
 
-impl<I: Invariant> History<I> {
+impl<I: FactCheck> History<I> {
     pub(crate) fn at(&mut self, millis: u64) {
         self.now = Duration::from_millis(millis);
     }
@@ -96,7 +96,7 @@ impl<I: Invariant> History<I> {
         }
         let mut checks = Judgements::default();
         let verdict = self.invariant.observe(&scene, &fact, &mut checks);
-        match verdict {
+        match verdict.map_err(Finding::into_broken) {
             Err(broken) if !is_disabled(broken.property.id()) => Err(broken),
             Err(_) | Ok(()) if checks.iter().any(|(_, count)| count > 0) => Ok(Checked::Holds),
             Err(_) | Ok(()) => Ok(Checked::Skipped),

@@ -11,15 +11,16 @@ use std::time::Duration;
 
 use lessor::{LeaseId, Request, Response, Ttl};
 
+use super::Finding;
 use super::checkers::Registry;
 use super::event::GuardNews;
 use super::fact::{End, Fact, Scene};
 use super::property::Property;
-use super::violation::{Broken, Judgements};
+use super::violation::Judgements;
 use crate::model::State;
-use crate::scenario::{Scenario, Script};
+use crate::scenario::Script;
 
-/// Implements [`Invariant::wants`] for these variants of [`Fact`].
+/// Implements [`FactCheck::wants`] for these variants of [`Fact`].
 macro_rules! wants {
     ($($variant:ident)*) => {
         fn wants(&self, fact: &Fact<'_>) -> bool {
@@ -47,34 +48,24 @@ pub(crate) use self::history::HISTORY_PROPERTIES;
 pub(crate) use self::liveness::obligation;
 pub(crate) use self::replication::agreement::check_barrier;
 
-/// A checker of one or more [`Property`] variants. For a new property, implement
-/// [`Checker`](super::Checker).
-pub trait Invariant: Send {
-    /// Checks a fact.
-    ///
-    /// # Errors
-    ///
-    /// Returns the violation if the fact breaks a property.
+/// A checker of one or more [`Property`] variants. For a new property, implement [`Checker`](super::Checker).
+pub(crate) trait FactCheck: Send {
     fn observe(
         &mut self,
         scene: &Scene<'_>,
         fact: &Fact<'_>,
         checks: &mut Judgements,
-    ) -> Result<(), Broken>;
+    ) -> Result<(), Finding>;
 
-    /// Whether the invariant observes this variant of [`Fact`]; called once per variant. By default
-    /// it observes all.
+    /// Whether the checker observes this variant of [`Fact`]; called once per variant.
     fn wants(&self, _fact: &Fact<'_>) -> bool {
         true
     }
 
-    /// Never called. A [`Checker`](super::Checker) sees faults in its `on_event`.
-    fn observe_fault(&mut self, _event: &super::Event<'_>) {}
-
     /// Receives the scenario before it runs.
-    fn configure(&mut self, _scenario: &Scenario) {}
+    fn configure(&mut self, _scenario: &Script) {}
 
-    /// Whether the invariant keeps its state when the cluster is restored from a backup.
+    /// Whether the checker keeps its state when the cluster is restored from a backup.
     fn outlives_the_log(&self) -> bool {
         false
     }
@@ -115,8 +106,7 @@ pub(crate) fn registry() -> Registry {
 }
 
 /// The checkers of [`Property`], in the order in which they run.
-#[must_use]
-pub fn all() -> Vec<Box<dyn Invariant>> {
+pub(crate) fn fact_checks() -> Vec<Box<dyn FactCheck>> {
     vec![
         Box::<expiry::early_expiry::EarlyExpiry>::default(),
         Box::<expiry::renew_race::RenewRace>::default(),
@@ -145,12 +135,10 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
     ]
 }
 
-/// Returns the checkers of [`all`], configured for a run.
-pub(super) fn for_run(script: &Script) -> Vec<Box<dyn Invariant>> {
-    // The invariants need only the settings, not the steps.
-    let settings = Scenario::from(&Script { steps: Vec::new(), ..script.clone() });
-    let mut all = all();
-    all.iter_mut().for_each(|invariant| invariant.configure(&settings));
+/// Returns the [`fact_checks`], configured for a run.
+pub(super) fn for_run(script: &Script) -> Vec<Box<dyn FactCheck>> {
+    let mut all = fact_checks();
+    all.iter_mut().for_each(|check| check.configure(script));
     all
 }
 

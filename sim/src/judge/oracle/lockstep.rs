@@ -6,7 +6,7 @@ use lessor::{Config, Instant, MemberId, StateAt};
 use lessor_spec::{Deviation, Specification};
 
 use super::Oracle;
-use crate::judge::{Fact, Property, Violation};
+use crate::judge::{Fact, Finding, Violation};
 
 /// The first deviation of a run, with its time and member.
 #[derive(Clone, Debug)]
@@ -48,11 +48,12 @@ impl Oracle {
     /// The first deviation from the specification.
     #[must_use]
     pub fn deviation(&self) -> Option<Violation> {
+        self.deviation_finding().map(|(at, finding)| finding.to_violation(at))
+    }
+
+    pub(crate) fn deviation_finding(&self) -> Option<(Duration, Finding)> {
         let Deviated { at, member, deviation, .. } = self.deviated.as_ref()?;
-        let what = deviation.to_string();
-        let lease = deviation.lease;
-        let member = Some(*member);
-        Some(Violation { property: Property::SPEC, what, at: *at, member, lease, lessee: None })
+        Some((*at, Finding::from(deviation).of(*member)))
     }
 
     /// Ends the run: reports the deviation, unless another property failed.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use lessor::{Entry, Instant, LeaseId, LogIndex, MemberId, Request, Snapshot, Ticket};
 
 use super::Oracle;
-use crate::judge::{Judgements, Property, Violation};
+use crate::judge::{Finding, Judgements, Property, Subject, Violation};
 use crate::model::State;
 
 impl Oracle {
@@ -15,6 +15,11 @@ impl Oracle {
     #[must_use]
     pub fn violations(&self) -> &[Violation] {
         &self.violations
+    }
+
+    /// The finding behind each of the [`violations`](Self::violations).
+    pub(crate) fn findings(&self) -> &[Finding] {
+        &self.findings
     }
 
     /// How often each property was checked.
@@ -125,40 +130,37 @@ impl Oracle {
         pending.or_else(|| model.completed_request(ticket))
     }
 
-    /// Adds the ticket's request to the violations from `first` on.
+    /// Adds the ticket's request to the findings from `first` on.
     pub(super) fn describe_request(&mut self, first: usize, member: MemberId, ticket: Ticket) {
-        let Some(violations) = self.violations.get_mut(first..) else { return };
         let known = self.members.get(&member).and_then(|model| model.completed_request(ticket));
-        for violation in violations {
-            if let Some(request) = known {
-                let _ = write!(violation.what, "; the request was: {request}");
-                let lease = request.lease();
-                violation.lease = violation.lease.or(lease);
-            }
+        let Some(request) = known else { return };
+        for (finding, violation) in self.findings.iter_mut().zip(&mut self.violations).skip(first) {
+            let _ = write!(finding.message, "; the request was: {request}");
+            finding.lease = finding.lease.or(request.lease());
+            *violation = finding.to_violation(violation.at);
         }
     }
 
-    /// Adds the first differing lease or item to S5 violations from `first` on, since a digest does
-    /// not show it.
+    /// Adds the first differing lease or item to the S5 findings from `first` on, since a digest does not show it.
     pub(super) fn describe_difference(
         &mut self,
         first: usize,
         member: MemberId,
         snapshot: &Snapshot,
     ) {
-        let Some(violations) = self.violations.get_mut(first..) else { return };
         let Some(model) = self.members.get(&member) else { return };
-        for violation in violations.iter_mut().filter(|one| one.property == Property::S5) {
-            let what = &mut violation.what;
+        let recent = self.findings.iter_mut().zip(&mut self.violations).skip(first);
+        for (finding, violation) in recent.filter(|(finding, _)| finding.is_of(Property::S5)) {
+            let message = &mut finding.message;
             let _ = match model.state.difference(snapshot) {
                 Some(difference) => {
-                    violation.lease = violation.lease.or(difference.lease());
-                    write!(what, "; member {member} is wrong: {difference}")
+                    finding.lease = finding.lease.or(difference.lease());
+                    finding.subjects.extend(Subject::of_difference(&difference));
+                    write!(message, "; member {member} is wrong: {difference}")
                 }
-                None => {
-                    write!(what, "; member {member}'s leases and items match the log")
-                }
+                None => write!(message, "; member {member}'s leases and items match the log"),
             };
+            *violation = finding.to_violation(violation.at);
         }
     }
 }

@@ -97,10 +97,6 @@ impl EventLog {
         let tx = of.map(|commit| commit.tx);
         let index = of.map(|commit| commit.index.0);
         let part = of.map(|commit| commit.part);
-        let n = self.push(at, cause, Body::Disk { op, what, tx, index, part, cut });
-        if let Some(member) = at.member {
-            self.of(member).disk = Some(n);
-        }
-        n
+        self.push(at, cause, Body::Disk { op, what, tx, index, part, cut })
     }
 }

@@ -3,15 +3,16 @@
 use std::collections::BTreeSet;
 
 use lessor::{
-    Change, Command, Entry, LeaseId, Member, MemberId, MemberInput, Output, Request, RequestError,
-    Response, Role, Ticket, Transaction, Ttl, Write,
+    Change, Command, Entry, Instant, LeaseId, Member, MemberId, MemberInput, Output, Request,
+    RequestError, Response, Role, Ticket, Transaction, Ttl, Write,
 };
 
 use super::form::{Body, Number};
 use super::leases;
 use super::{At, EventLog, Received, form_of, id_of, nanos, numbers};
-use crate::judge::Disturbance;
+use crate::judge::{Disturbance, Subject, Topic};
 use crate::model::text;
+use crate::record::tag::Tag;
 
 impl EventLog {
     /// Records that a member's process has opened its store.
@@ -133,7 +134,6 @@ impl EventLog {
             index: None,
         };
         let n = self.push(at, cause, body);
-        self.is_about(n, "in", at, &leases);
         let inside = self.of(member);
         inside.input = Some(n);
         let renews = matches!(request, Request::Renew { .. }).then(|| request.lease()).flatten();
@@ -150,7 +150,6 @@ impl EventLog {
         }
         let body = Body::Apply(form_of(entry, op, &leases, effect));
         let n = self.push(at, cause.filter(|n| *n > 0), body);
-        self.is_about(n, "apply", at, &leases);
         self.of(member).input = Some(n);
     }
 
@@ -162,7 +161,6 @@ impl EventLog {
         let n = self.push(at, self.note, Body::Role { role, term, leader });
         let inside = self.of(member);
         inside.why = "role";
-        inside.role = Some(n);
         inside.input = Some(n);
     }
 
@@ -175,10 +173,10 @@ impl EventLog {
             let role = if is_primary { "primary" } else { "demoted" };
             let n = self.push(at, cause, Body::Role { role, term: None, leader: None });
             let inside = self.of(member);
-            inside.role = Some(n);
             inside.input = Some(n);
             inside.why = if is_primary { "promote" } else { "demote" };
         }
+        self.note_timer(at, member, handled.poll_timeout());
         let lessor = handled.lessor();
         let why = self.of(member).why;
         let cause = self.of(member).input;
@@ -204,24 +202,38 @@ impl EventLog {
             self.of(member).deadlines.changed(lessor, Some(&shown))
         };
         for (lease, known, gone) in changed {
-            let left = known.due.filter(|_| !gone).map(|due| {
-                let left =
-                    at.of.map_or(due.saturating_since(at.clock), |clock| clock.until(at.now, due));
-                at.now.saturating_add(left)
-            });
+            let left = known.due.filter(|_| !gone).map(|due| at.until(due));
+            let why = match why {
+                _ if gone => "end",
+                "time" if renewing.contains(&lease) => "renew",
+                why => why,
+            };
             let body = Body::Due {
                 lease: lease.into(),
-                at: left.map(nanos),
+                at: left.map(|left| nanos(at.now.saturating_add(left))),
                 own: known.due.filter(|_| !gone).map(|due| Number(due.as_nanos().into())),
                 ttl: Number(known.ttl.as_millis().into()),
-                why: match why {
-                    _ if gone => "end",
-                    "time" if renewing.contains(&lease) => "renew",
-                    why => why,
-                },
+                why,
             };
             let n = self.push(at, cause, body);
-            self.is_about(n, "due", at, &[lease].into());
+            let text = match left {
+                Some(left) => format!("lease {lease} has {} left ({why})", text::span(left)),
+                None if was_primary && !gone => format!("lease {lease} has no deadline ({why})"),
+                None => continue,
+            };
+            let tag = Tag::new(Topic::Deadline, [Subject::Lease(lease)]);
+            self.logged.changes.push(("lease", text, tag, Some(n)));
+        }
+    }
+
+    fn note_timer(&mut self, at: &At, member: MemberId, timer: Option<Instant>) {
+        let is_new = std::mem::replace(&mut self.of(member).timer, timer) != timer;
+        if is_new && self.shows_inside(Some(member)) {
+            let text = match timer {
+                Some(due) => format!("sets its timer to fire in {}", text::span(at.until(due))),
+                None => "clears its timer".to_owned(),
+            };
+            self.logged.changes.push(("timer", text, Topic::Timer.into(), None));
         }
     }
 
@@ -246,7 +258,6 @@ impl EventLog {
                     Body::Propose { id, op, leases: numbers(&leases) }
                 };
                 let n = self.push(at, cause, body);
-                self.is_about(n, "propose", at, &leases);
                 self.proposals.insert(key, n);
             }
             Output::Confirm(question) => {
@@ -272,8 +283,7 @@ impl EventLog {
                 if !self.shows(&leases) {
                     return self.count(at, leases.first(), format!("expire {}", leases.len()));
                 }
-                let n = self.push(at, cause, Body::Expire { leases: numbers(&leases) });
-                self.is_about(n, "expire", at, &leases);
+                self.push(at, cause, Body::Expire { leases: numbers(&leases) });
             }
         }
     }
@@ -311,8 +321,7 @@ impl EventLog {
         {
             let until = Some(nanos(received.saturating_add(ttl.as_duration())));
             let body = Body::Guard { lease: lease.into(), news: "renewed", until };
-            let n = self.push(at, Some(n), body);
-            self.is_about(n, "guard", at, &[lease].into());
+            self.push(at, Some(n), body);
         }
     }
 
@@ -359,7 +368,6 @@ impl EventLog {
         let index = transaction.applied.0;
         let reset = transaction.reset;
         let n = self.push(at, cause, Body::Commit { tx, after, index, reset, put, del, items });
-        self.is_about(n, "commit", at, &shown);
         let inside = self.of(member);
         inside.commit = Some(n);
         inside.writing.begins(tx, Some(n), transaction.applied);

@@ -12,10 +12,12 @@ use self::form::{Body, Number};
 use self::leases::Deadlines;
 use crate::judge::oracle::Oracle;
 use crate::judge::waiting::Waiting;
-use crate::judge::{Event, Property};
+use crate::judge::{Event, Property, Subject};
 use crate::model::State;
 use crate::model::clock::Clock;
+use crate::record::evidence::Evidence;
 use crate::record::report::Report;
+use crate::record::tag::Tag;
 use crate::record::trace::{Focus, Line};
 use crate::scenario::{FaultKind, Herd, Scenario};
 
@@ -45,7 +47,14 @@ impl Detail {
     /// Selects all events of a short run. For a long run, selects the events that concern the first violation.
     #[must_use]
     pub fn of(report: &Report, herds: &[Herd]) -> Self {
-        let focus = report.focus();
+        let mut focus = report.focus();
+        for failure in report.trace.failures() {
+            let lease = |it: &Subject| if let Subject::Lease(id) = it { Some(*id) } else { None };
+            focus.leases.extend(failure.subjects.iter().filter_map(lease));
+            if failure.topics().any(|topic| topic.is_inside_member()) {
+                focus.members.extend(failure.members());
+            }
+        }
         let firsts = herds.iter().map(|herd| herd.first_lease);
         Self {
             all: report.trace.events() <= SHORT,
@@ -98,18 +107,27 @@ pub struct EventLog {
     note: Option<u64>,
     /// The line of each active fault.
     faults: BTreeMap<usize, u64>,
-    /// The line of each fault's last effect, by the fault's own line.
-    effects: BTreeMap<u64, u64>,
     /// The line of the last injected fault of each kind, by member.
     injected: BTreeMap<(FaultKind, Option<MemberId>), u64>,
-    /// The last lines about each lease, by kind and member.
-    about: BTreeMap<LeaseId, BTreeMap<(&'static str, u64), u64>>,
     /// The number of commits that members have begun.
     commits: u64,
     /// The number of violations that have been written.
     reported: usize,
-    /// The line of the first deviation from the specification, and its causes.
-    deviated: Option<(u64, Vec<u64>)>,
+    /// The line of the first deviation from the specification.
+    deviated: Option<u64>,
+    /// The lines of the first violation and of the first unmet expectation.
+    first_violation: Option<u64>,
+    first_unmet: Option<u64>,
+    logged: Logged,
+}
+
+/// What the event log adds to the trace for the last event.
+#[derive(Default)]
+pub(crate) struct Logged {
+    /// The number in the event log of each of the event's trace lines.
+    pub(crate) numbers: Vec<u64>,
+    /// The member's changes of state, which the trace lacks: each with its kind, text, tag and number.
+    pub(crate) changes: Vec<(&'static str, String, Tag, Option<u64>)>,
 }
 
 /// A line's links to other lines.
@@ -139,10 +157,9 @@ struct Inside {
     log_input: Option<(Duration, u64)>,
     /// The line of the member's last commit.
     commit: Option<u64>,
-    /// The last lines about the member's role, its process and its disk.
-    role: Option<u64>,
+    /// The last line about the member's process.
     process: Option<u64>,
-    disk: Option<u64>,
+    timer: Option<Instant>,
     writing: Writing,
     deadlines: Deadlines,
 }
@@ -218,41 +235,55 @@ impl EventLog {
             messages: BTreeMap::new(),
             note: None,
             faults: BTreeMap::new(),
-            effects: BTreeMap::new(),
             injected: BTreeMap::new(),
-            about: BTreeMap::new(),
             commits: 0,
             reported: 0,
             deviated: None,
+            first_violation: None,
+            first_unmet: None,
+            logged: Logged::default(),
         }
     }
 
     /// Records an event.
     pub fn observe(&mut self, event: &Event<'_>, seen: &Seen<'_>) {
         self.pass(event.now);
+        self.logged = Logged::default();
         let mut at = At {
             now: event.now,
             member: event.member,
             clock: event.clock,
             of: seen.clock,
-            words: shown(seen.lines, event.now).into(),
+            words: seen
+                .lines
+                .iter()
+                .filter(|it| it.at == event.now)
+                .map(|it| it.words.clone())
+                .collect(),
             line: None,
         };
         self.happened(&mut at, &event.kind);
+        at.words.clear();
         let before = self.written;
         if self.deviated.is_none()
             && let Some(deviation) = seen.oracle.deviation()
         {
-            let mut because = self.because(deviation.lease, deviation.member, Some(before));
             let what = &*deviation.what;
             let lease = deviation.lease.map(Number::from);
             at.member = deviation.member;
-            let n = self.push(&mut at, Some(before), Body::Deviate { what, lease });
-            because.push(n);
-            self.deviated = Some((n, because));
+            self.deviated = Some(self.push(&mut at, Some(before), Body::Deviate { what, lease }));
         }
         at.member = event.member;
         self.write_violations(at, before, seen.oracle);
+    }
+
+    pub(crate) fn take_logged(&mut self) -> Logged {
+        std::mem::take(&mut self.logged)
+    }
+
+    /// The cause of each event, from event 1 on.
+    pub(crate) fn causes(&self) -> Vec<Option<u64>> {
+        self.links.iter().map(|links| links.cause).collect()
     }
 
     /// Writes an event of an application's client.
@@ -265,6 +296,7 @@ impl EventLog {
         until: Option<Duration>,
     ) {
         self.pass(now);
+        self.logged = Logged::default();
         self.schema = SCHEMA_WITH_CLIENTS;
         let mut at = At { now, words: [format!("{by}: {text}")].into(), ..At::default() };
         self.push(&mut at, None, Body::Client { by, what, until: until.map(nanos) });
@@ -277,31 +309,57 @@ impl EventLog {
 
     fn write_violations(&mut self, mut at: At, before: u64, oracle: &Oracle) {
         let of_event = at.member;
-        for violation in &oracle.violations()[self.reported..] {
-            let member = violation.member.or(of_event);
-            let (last, because) = match &self.deviated {
-                // A deviation is reported only at the end of the run, so use the causes recorded when it occurred.
-                Some(first) if violation.id() == Property::SPEC.id() => first.clone(),
-                _ => (before, self.because(violation.lease, member, Some(before))),
+        for finding in &oracle.findings()[self.reported..] {
+            // A deviation is reported only at the end of the run.
+            let last = self.deviated.filter(|_| finding.is_of(Property::SPEC)).unwrap_or(before);
+            at.member = finding.member.or(of_event);
+            let because = self.chain(Some(last));
+            let (index, call) = self.last_index_and_call(&because);
+            let body = Body::Judge {
+                property: &finding.id,
+                title: &finding.title,
+                what: &finding.message,
+                lease: finding.lease.map(Number::from),
+                index,
+                call,
+                because,
             };
-            at.member = member;
-            let lease = violation.lease.map(Number::from);
-            let property = violation.id();
-            let title = violation.title();
-            let what = violation.message();
-            let mut links = because.iter().rev().filter_map(|line| self.links_of(*line));
-            let call = links.clone().find_map(|links_of| links_of.call);
-            let index = links.find_map(|links_of| links_of.index);
-            let body = Body::Judge { property, title, what, lease, index, call, because };
-            self.push(&mut at, Some(last), body);
+            let n = self.push(&mut at, Some(last), body);
+            self.first_violation.get_or_insert(n);
         }
-        self.reported = oracle.violations().len();
+        self.reported = oracle.findings().len();
+    }
+
+    /// Adds the events of the evidence to the causes of the failure that decides the verdict.
+    fn add_evidence(&mut self, report: &Report) {
+        let Some(n) = self.first_violation.or(self.first_unmet) else { return };
+        let earlier = usize::try_from(n - 1).expect("the lines are in memory");
+        let start: usize = self.lines.split_inclusive('\n').take(earlier).map(str::len).sum();
+        let text = self.lines[start..].lines().next().expect("the line was written");
+        let mut line: Value = serde_json::from_str(text).expect("the line is JSON");
+        let mut because = BTreeSet::from_iter(line["c"].as_u64());
+        because.extend(Evidence::of(report).events().filter(|event| *event < n));
+        let because = Vec::from_iter(because);
+        if self.first_violation.is_some() {
+            let (index, call) = self.last_index_and_call(&because);
+            for (name, value) in [("index", index), ("call", call)] {
+                value.into_iter().for_each(|value| line[name] = value.into());
+            }
+        }
+        line["because"] = because.into();
+        self.lines.replace_range(start..start + text.len(), &line.to_string());
+    }
+
+    fn last_index_and_call(&self, events: &[u64]) -> (Option<u64>, Option<u64>) {
+        let links = || events.iter().rev().filter_map(|event| self.links_of(*event));
+        (links().find_map(|links| links.index), links().find_map(|links| links.call))
     }
 
     /// Returns the text of the file.
     #[must_use]
     pub fn finish(mut self, scenario: &Scenario, report: &Report) -> String {
         self.pass(report.virtual_time + Duration::from_secs(1));
+        self.add_evidence(report);
         let hash = report.trace.hash();
         let verdict = report.verdict();
         let focus = report.focus();
@@ -367,6 +425,7 @@ impl EventLog {
         let is_request = matches!(body, Body::Ask { .. });
         let cause_of = cause.filter(|_| !is_request);
         self.links.push(Links { cause: cause_of, call: body.call(), index: body.index() });
+        self.logged.numbers.extend((!at.words.is_empty()).then_some(n));
         let line = form::EventLine {
             n,
             t: u64::try_from(at.now.as_nanos()).unwrap_or(u64::MAX),
@@ -425,37 +484,11 @@ impl EventLog {
         self.detail.all || member.is_some_and(|member| self.detail.members.contains(&member))
     }
 
-    /// Records `n` as the last line of this kind about these leases.
-    fn is_about(&mut self, n: u64, kind: &'static str, at: &At, leases: &BTreeSet<LeaseId>) {
-        let member = at.member.map_or(0, |member| member.0);
-        for lease in leases {
-            self.about.entry(*lease).or_default().insert((kind, member), n);
-        }
-    }
-
-    /// The causes of a violation: the last events of its lease, the roles, the last event of its
-    /// member and of the log, the active faults, and the causes of the lines just written.
-    fn because(
-        &self,
-        lease: Option<LeaseId>,
-        member: Option<MemberId>,
-        last: Option<u64>,
-    ) -> Vec<u64> {
-        let mut because = BTreeSet::new();
-        let mut next = last;
-        while let Some(n) = next {
-            because.insert(n);
-            next = self.links_of(n).and_then(|links_of| links_of.cause);
-        }
-        let about = lease.and_then(|id| self.about.get(&id));
-        because.extend(about.into_iter().flat_map(BTreeMap::values));
-        because.extend(self.members.values().filter_map(|inside| inside.role));
-        let inside = member.and_then(|member| self.members.get(&member)).into_iter();
-        because.extend(inside.flat_map(|of| [of.commit, of.process, of.disk]).flatten());
-        because.extend(self.note);
-        because.extend(self.faults.values());
-        because.extend(self.faults.values().filter_map(|fault| self.effects.get(fault)));
-        because.into_iter().collect()
+    /// An event and its transitive causes, earliest first.
+    fn chain(&self, last: Option<u64>) -> Vec<u64> {
+        let mut chain = Vec::from_iter(std::iter::successors(last, |n| self.links_of(*n)?.cause));
+        chain.reverse();
+        chain
     }
 
     /// Records the next committed entry.
@@ -471,13 +504,11 @@ impl EventLog {
         let proposed = leases::key(entry).and_then(|key| self.proposals.get(&key).copied());
         let form = form_of(entry, op, &leases, effect);
         let n = self.push(at, proposed.or(self.note), Body::Agreed(form));
-        self.is_about(n, "agreed", at, &leases);
         self.agreed.insert(entry.index.0, (n, effect));
     }
 }
 
-/// The time and trace text of the events that led to the first failure: its transitive causes and
-/// their known dependencies.
+/// The time and trace text of the causes of the first failure.
 pub(super) fn causes(events: &str) -> BTreeSet<(Duration, String)> {
     let of_line = |line: &str| serde_json::from_str::<Value>(line).ok();
     let reported = events.lines().filter(|line| line.contains(CAUSES_FIELD)).find_map(of_line);
@@ -508,10 +539,11 @@ struct At {
     line: Option<usize>,
 }
 
-/// The text of an event's own trace lines, without aggregated ones.
-fn shown(lines: &[Line], now: Duration) -> Vec<String> {
-    let own = lines.iter().filter(|line| line.at == now);
-    own.map(|line| line.words.clone()).collect()
+impl At {
+    /// The virtual time until the member's clock reads `due`.
+    fn until(&self, due: Instant) -> Duration {
+        self.of.map_or(due.saturating_since(self.clock), |clock| clock.until(self.now, due))
+    }
 }
 
 /// The ID of a proposal.

@@ -62,7 +62,6 @@ impl EventLog {
                 let member = at.member.or(fault.members().first().copied());
                 let cause = self.injected.get(&(fault.kind(), member)).copied();
                 let n = self.push(at, cause, Body::Effect { what: fault.kind().name() });
-                self.effects.extend(cause.map(|fault| (fault, n)));
                 if let Some(member) = at.member {
                     self.of(member).process = Some(n);
                 }
@@ -82,13 +81,11 @@ impl EventLog {
                     self.of(member).inbound.push(at.now, *call, request);
                 }
             }
-            Kind::LostOnTheWay { call, request, answer, .. } => {
+            Kind::LostOnTheWay { call, answer, .. } => {
                 let what = if answer.is_some() { "answer" } else { "request" };
                 if let Some(open) = self.calls.get(call) {
                     let cause = open.answer.unwrap_or(open.n);
-                    let leases = text::leases_of_request(request);
-                    let n = self.push(at, Some(cause), Body::Lost { call: *call, what });
-                    self.is_about(n, "lost", at, &leases);
+                    self.push(at, Some(cause), Body::Lost { call: *call, what });
                 }
             }
             Kind::Answered { call, request, answer, .. } => {
@@ -126,9 +123,12 @@ impl EventLog {
         met: bool,
         lease: Option<LeaseId>,
     ) {
-        let because = if met { Vec::new() } else { self.because(lease, at.member, cause) };
+        let because = if met { Vec::new() } else { self.chain(cause) };
         let lease = lease.map(Number::from);
-        self.push(at, cause, Body::Expect { found, met, lease, because });
+        let n = self.push(at, cause, Body::Expect { found, met, lease, because });
+        if !met {
+            self.first_unmet.get_or_insert(n);
+        }
     }
 
     fn guard(&mut self, at: &mut At, lease: LeaseId, news: GuardNews<'_>) {
@@ -151,8 +151,7 @@ impl EventLog {
             self.guarded.remove(&lease);
         }
         if self.shows(&[lease].into()) {
-            let n = self.push(at, None, Body::Guard { lease: lease.into(), news, until: None });
-            self.is_about(n, "guard", at, &[lease].into());
+            self.push(at, None, Body::Guard { lease: lease.into(), news, until: None });
         }
     }
 
@@ -322,7 +321,6 @@ impl EventLog {
             again,
         };
         let n = self.push(at, self.last_response.get(&client_key).copied(), body);
-        self.is_about(n, "ask", at, &leases);
         let asked = OpenCall { n, client_key, sent: at.now, answer: None, member };
         self.calls.insert(call, asked);
     }
@@ -356,7 +354,6 @@ impl EventLog {
             until: until.map(|until: Duration| nanos(until)),
         };
         let n = self.push(at, Some(asked.answer.unwrap_or(asked.n)), body);
-        self.is_about(n, "told", at, &lease.into_iter().collect());
         self.last_response.insert(asked.client_key, n);
     }
 
@@ -371,7 +368,6 @@ impl EventLog {
         let leases = text::leases_of_request(request);
         let lease = leases.first().copied().map(Number::from);
         let n = self.push(at, Some(asked.n), Body::GaveUp { call, op, lease });
-        self.is_about(n, "told", at, &leases);
         self.last_response.insert(asked.client_key, n);
     }
 }

@@ -50,10 +50,8 @@ class Page {
     for (const { title: name, steps } of tell(this.model, this.violation, this.whole)) {
       const head = document.createElement('h3');
       head.textContent = name;
-      // The end stays in sight.
-      const place = name === 'so' ? story.appendChild(document.createElement('footer')) : story;
-      place.append(head);
-      for (const { e, text, kind } of steps) {
+      story.append(head);
+      for (const { e, t = e?.t, m = e?.m, text, kind } of steps) {
         const step = document.createElement('div');
         step.className = `step ${kind ?? ''}${e?.k === 'deviate' ? ' wrong' : ''}`;
         const badge = document.createElement('span');
@@ -61,9 +59,10 @@ class Page {
         badge.textContent = e ? String(++number) : '·';
         const time = document.createElement('span');
         time.className = 'time';
-        time.textContent = e ? seconds(e.t) : '';
+        time.textContent = t == null ? '' : seconds(t);
         const said = document.createElement('span');
-        said.textContent = e ? `${e.m && !['ask', 'told', 'gave-up', 'lost', 'judge'].includes(e.k) ? `member ${e.m}: ` : ''}${words(e)}` : text;
+        const isOfMember = m && !['ask', 'told', 'gave-up', 'lost', 'judge'].includes(e?.k);
+        said.textContent = `${isOfMember ? `member ${m}: ` : ''}${text ?? words(e)}`;
         step.append(badge, time, said);
         if (e) {
           step.dataset.n = e.n;
@@ -72,7 +71,7 @@ class Page {
           this.view.badges.set(e, { number, kind });
           this.story.push(e);
         }
-        place.append(step);
+        story.append(step);
       }
     }
   }

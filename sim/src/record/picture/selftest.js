@@ -43,6 +43,14 @@ function selftest(page, opened) {
     press('v');
     const stories = document.querySelectorAll('#story .step').length;
     check(stories > 1, `the story has ${stories} steps`);
+    const { evidence } = model.header;
+    if (evidence) {
+      press('x');
+      const told = document.getElementById('story').textContent;
+      const rows = evidence.rows.filter((row) => row.n !== page.violation.n);
+      check([...rows.map((row) => row.text), ...evidence.notes].every((text) => told.includes(text)), 'the story has all of the evidence');
+      press('x');
+    }
     check(page.story.some((of) => view.x(of.t) >= GUTTER && view.x(of.t) <= view.width), 'v shows some of the story');
   }
   const before = wide();

@@ -9,9 +9,10 @@ use lessor::{MemberId, Request, RequestError, Response};
 use super::Pending;
 use super::client::Process;
 use crate::generate::draw_recipes;
-use crate::judge::{ClusterEvent, RecipeEvent};
+use crate::judge::{ClusterEvent, RecipeEvent, Topic};
 use crate::model::recipe::Outcome;
 use crate::model::text;
+use crate::record::tag::Tag;
 use crate::scenario::PartName;
 use crate::scenario::client_fault::ClientWindow;
 use crate::scenario::recipe::{CLIENTS, Recipe};
@@ -22,6 +23,7 @@ use crate::world::{ClientTask, HostAction, World};
 impl World {
     /// Starts a user's clients.
     pub(crate) fn start_application(&mut self) {
+        self.observers.add_application();
         let delays = self.clients.create_application(&self.scenario);
         for (client, delay) in delays.into_iter().enumerate() {
             self.plan_client(delay, ClientDue::Start(client));
@@ -57,8 +59,12 @@ impl World {
     /// Like a supervisor, restarts a client that fails or was asked to stop.
     pub(crate) fn client_exits(&mut self, client: usize, error: Option<&str>) {
         let text = error.map_or("exits".to_owned(), |error| format!("fails: {error}"));
-        self.client_note(client, "process", &text);
         let restarts = error.is_some() || self.clients[client].process() == Process::Stopping;
+        let topic = if restarts { Topic::ClientProcess } else { Topic::Routine };
+        self.client_note_about(client, "process", &text, topic.into());
+        if let Some(error) = error.filter(|_| !self.has_ended()) {
+            self.clients.count_error(error);
+        }
         self.end_client(client, false, restarts.then_some(RESTART_DELAY));
     }
 
@@ -73,7 +79,24 @@ impl World {
 
     /// Adds a line to the trace and to the client's lane.
     pub(crate) fn client_note(&mut self, client: usize, what: &'static str, text: &str) {
-        self.note_until(client, what, text, None);
+        let topic = match what {
+            "fault" => Topic::Fault,
+            "process" => Topic::ClientProcess,
+            "log" => Topic::Log,
+            _ => Topic::Call,
+        };
+        self.client_note_about(client, what, text, topic.into());
+    }
+
+    /// Like [`client_note`](Self::client_note), for a line whose lane does not say what it is about.
+    pub(crate) fn client_note_about(
+        &mut self,
+        client: usize,
+        what: &'static str,
+        text: &str,
+        tag: Tag,
+    ) {
+        self.note_until(client, (what, tag), text, None);
     }
 
     /// A restore restarts every process, and so ends all sessions.
@@ -121,7 +144,9 @@ impl World {
                     0 => "starts".to_owned(),
                     lost => format!("starts; unsynced writes lost: {lost}"),
                 };
-                self.client_note(client, "process", &text);
+                let is_restart = self.clients[client].starts() > 1;
+                let topic = if is_restart { Topic::ClientProcess } else { Topic::Routine };
+                self.client_note_about(client, "process", &text, topic.into());
                 self.push_task(ClientTask::Start(client));
             }
             ClientDue::Resume(client) => {
@@ -178,7 +203,9 @@ impl World {
             self.client_acquires(client, &items[0], *index, None);
         } else if self.clients.are_of_user() {
             // The built-in clients report their own operations.
-            self.client_note(client, "operation", &format!("{write}: {}", text::answer(answer)));
+            let text = format!("{write}: {}", text::answer(answer));
+            let topic = if answer.is_ok() { Topic::Call } else { Topic::Error };
+            self.client_note_about(client, "operation", &text, Tag::of_request(topic, write));
         }
     }
 
@@ -207,7 +234,7 @@ impl World {
     pub(super) fn note_until(
         &mut self,
         client: usize,
-        what: &'static str,
+        what: (&'static str, Tag),
         text: &str,
         until: Option<Duration>,
     ) {
@@ -277,8 +304,9 @@ impl World {
     /// Adds an event to the trace, and then passes it to the checkers.
     pub(crate) fn recipe_event(&mut self, client: usize, event: &RecipeEvent<'_>) {
         let Some(recipes) = self.clients.recipes.as_mut() else { return };
+        let tag = recipes.tag(event);
         if let Some(text) = recipes.handle_event(self.run.now(), client, event) {
-            self.client_note(client, "operation", &text);
+            self.client_note_about(client, "operation", &text, tag);
         }
         let member = Some(self.clients[client].member());
         self.observe_cluster(member, &ClusterEvent::Recipe(CLIENTS[client], event));

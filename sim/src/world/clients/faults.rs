@@ -7,6 +7,7 @@ use lessor::Request;
 use super::client::Process;
 use crate::generate::Survey;
 use crate::judge::RecipeEvent;
+use crate::judge::Topic;
 use crate::model::text::name_of_request;
 use crate::scenario::client_fault::{ClientAction, ClientFault, ClientWindow};
 use crate::world::parts::agenda::ClientDue;
@@ -131,7 +132,7 @@ impl World {
         if let (Some(ClientWindow::Response), Some(call)) = (fault.on, &fault.call) {
             text += &format!(", with a response to {call} in flight");
         }
-        self.note_until(client, "fault", &text, Some(until));
+        self.note_until(client, ("fault", Topic::Fault.into()), &text, Some(until));
     }
 }
 

@@ -32,6 +32,7 @@ pub use self::summary::Warning;
 use crate::generate::Survey;
 use crate::generate::draw::Draw;
 use crate::model::text::name_of_request;
+use crate::record::trace::shortened;
 use crate::scenario::Script;
 use crate::scenario::client_fault::{ClientFault, ClientWindow};
 use crate::scenario::recipe::CLIENTS;
@@ -102,6 +103,14 @@ impl Clients {
     /// How many clients are up.
     pub(crate) fn running(&self) -> usize {
         self.all.iter().filter(|client| client.is_up()).count()
+    }
+
+    fn count_error(&self, error: &str) {
+        let mut summary = self.summary.lock().unwrap_or_else(PoisonError::into_inner);
+        *summary
+            .errors
+            .entry(shortened(&error.replace(char::is_control, " "), 400))
+            .or_default() += 1;
     }
 
     pub(crate) fn summary(&self) -> Arc<Mutex<Summary>> {

@@ -6,9 +6,11 @@ use std::time::Duration;
 use lessor::driver::WatchEvent;
 use lessor::{Item, LeaseId, LogIndex};
 
+use crate::judge::{Subject, Topic};
 use crate::model::State;
 use crate::model::queue::{Place, Queue};
 use crate::model::recipe::{Call, Method, Outcome, Pending, RecipeEvent};
+use crate::record::tag::Tag;
 use crate::scenario::recipe::{CLIENTS, Recipe};
 
 #[derive(Default)]
@@ -96,6 +98,19 @@ impl Recipes {
         let (queue, _, item, lease) = items.find(|(.., lease)| self.owner(**lease).is_some())?;
         let left = self.describe(&queue, item, *lease);
         Some(Pending { text: format!("{queue} has no caller, but still {}", left.text), ..left })
+    }
+
+    /// What an event's line is about.
+    pub(crate) fn tag(&self, event: &RecipeEvent<'_>) -> Tag {
+        if let RecipeEvent::Began(_, call) = event {
+            return Tag::new(Topic::Call, Subject::of_call(call));
+        }
+        let RecipeEvent::Returned(id, outcome, _) = event else { return Tag::default() };
+        let call = self.calls.get(id).into_iter().flat_map(|active| Subject::of_call(&active.call));
+        let opened =
+            if let Outcome::Opened(lease) = outcome { Some(Subject::Lease(*lease)) } else { None };
+        let topic = if matches!(outcome, Outcome::Failed(_)) { Topic::Error } else { Topic::Call };
+        Tag::new(topic, call.chain(opened))
     }
 
     /// Returns the event's line in the trace.

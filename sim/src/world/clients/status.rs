@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use lessor::{Item, LeaseId, LogIndex};
 
+use super::Warning;
 use super::locks::Wait;
-use super::{Summary, Warning};
-use crate::judge::Finding;
+use crate::judge::{Finding, Subject, Topic};
+use crate::record::tag::Tag;
+use crate::record::trace::Line;
 use crate::scenario::client_fault::ClientWindow;
 use crate::world::World;
 
@@ -20,7 +22,12 @@ impl World {
         let holder = self.clients.locks.wait(client, lock);
         if holder.is_some() && self.clients.are_of_user() {
             let text = self.describe_wait(Wait { client, lock, holder });
-            self.client_note(client, "operation", &text);
+            self.client_note_about(
+                client,
+                "operation",
+                &text,
+                Tag::new(Topic::Call, [Subject::item(lock)]),
+            );
         }
     }
 
@@ -31,8 +38,13 @@ impl World {
         token: LogIndex,
         lease: Option<LeaseId>,
     ) {
+        let tag = Tag::new(
+            Topic::Acquire,
+            lease.map(Subject::Lease).into_iter().chain([Subject::item(name)]),
+        );
         let lease = lease.map_or(String::new(), |lease| format!(" (lease {lease})"));
-        self.client_note(client, "acquire", &format!("acquires {name} with token {token}{lease}"));
+        let text = format!("acquires {name} with token {token}{lease}");
+        self.client_note_about(client, "acquire", &text, tag);
         self.clients.acquire(client, name, token);
         self.client_reaches(client, ClientWindow::Acquire);
     }
@@ -45,7 +57,8 @@ impl World {
         }
         if self.clients.are_of_user() {
             let verb = if token.is_some() { "releases" } else { "stops waiting for" };
-            self.client_note(client, "operation", &format!("{verb} {lock}"));
+            let tag = Tag::new(Topic::Call, [Subject::item(lock)]);
+            self.client_note_about(client, "operation", &format!("{verb} {lock}"), tag);
         }
     }
 
@@ -54,8 +67,13 @@ impl World {
         self.observers.logs_events() && !self.has_ended()
     }
 
+    /// A client is about to access the application's state.
+    pub(crate) fn client_accesses_state(&mut self) {
+        self.observers.count_client_step();
+    }
+
     pub(crate) fn show_state(&mut self, client: usize, text: &str) {
-        self.observers.show_client(self.run.now(), self.clients.name(client), text);
+        self.observers.show_state(self.run.now(), self.clients.name(client), text);
     }
 
     /// The final state is part of the trace, so that it is compared between replays.
@@ -64,7 +82,8 @@ impl World {
     }
 
     pub(crate) fn summarise_clients(&mut self, warnings: Vec<Warning>) {
-        let mut summary = Summary { warnings, ..Summary::default() };
+        let mut summary = self.clients.summary.lock().unwrap_or_else(PoisonError::into_inner);
+        summary.warnings = warnings;
         for (name, client) in self.clients.names.iter().zip(&self.clients.all) {
             if client.connected_in.is_some() {
                 summary.connected.insert(name.clone());
@@ -73,13 +92,13 @@ impl World {
                 summary.unconnected.insert(name.clone());
             }
         }
-        *self.clients.summary.lock().unwrap_or_else(PoisonError::into_inner) = summary;
     }
 
     /// Shows a change of the application's data, in the terms of its server.
-    pub(crate) fn note_write_applied(&mut self, text: String) {
+    pub(crate) fn note_write_applied(&mut self, words: String, tag: Tag) {
         if !self.has_ended() {
-            self.observers.recorder_mut().record(self.run.now(), None, "write", text);
+            let line = Line { at: self.now(), member: None, kind: "write", words };
+            self.observers.recorder_mut().record_tagged(line, tag);
         }
     }
 

@@ -1,12 +1,14 @@
 //! What a run has found out about an application's clients, besides its verdict.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Summary {
     pub(crate) warnings: Vec<Warning>,
+    /// How often a client has exited with each error.
+    pub(crate) errors: BTreeMap<String, u64>,
     /// The clients whose own code has opened a connection.
     pub(crate) connected: BTreeSet<String>,
     /// The clients that have opened none since their last start.

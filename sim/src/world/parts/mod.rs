@@ -5,6 +5,7 @@ pub(super) mod agenda;
 pub(super) mod audit;
 pub(super) mod calls;
 pub(super) mod deployment;
+pub(super) mod failures;
 pub(super) mod faults;
 pub(super) mod health;
 pub(super) mod herds;

@@ -5,13 +5,17 @@ use std::time::Duration;
 
 use lessor::MemberId;
 
+use super::failures::Failures;
 use crate::judge::oracle::Oracle;
-use crate::judge::{ClusterEvent, Event, Finding, Kind};
+use crate::judge::{ClusterEvent, Event, Finding, Kind, Subject, Topic};
 use crate::model::clock::Clock;
 use crate::record::coverage::Coverage;
 use crate::record::events::{Detail, EventLog, Seen};
+use crate::record::evidence::conditions::Leaderless;
 use crate::record::recorder::{Recorder, WithRole};
 use crate::record::report::{Panic, Report, Unmet};
+use crate::record::tag::Tag;
+use crate::record::trace::Line;
 use crate::scenario::{PartName, Script};
 
 pub(crate) struct Observers {
@@ -26,6 +30,7 @@ pub(crate) struct Observers {
     acknowledged: u64,
     unmet: Vec<Unmet>,
     panic: Option<Panic>,
+    failures: Failures,
 }
 
 /// What a host need not show.
@@ -62,6 +67,7 @@ impl Observers {
             acknowledged: 0,
             unmet: Vec::new(),
             panic: None,
+            failures: Failures::default(),
         }
     }
 
@@ -75,6 +81,31 @@ impl Observers {
 
     pub(crate) fn recorder_mut(&mut self) -> &mut Recorder {
         &mut self.recorder
+    }
+
+    /// Calls the debugger's breakpoint at this step.
+    pub(crate) fn break_at(&mut self, step: u64) {
+        self.recorder.trace_mut().steps.stop_at(step);
+    }
+
+    /// Counts something that a client does as a step of the run.
+    pub(crate) fn count_client_step(&mut self) {
+        self.recorder.trace_mut().steps.handle_client_step();
+    }
+
+    /// Declares that the run has a user's clients.
+    pub(crate) fn add_application(&mut self) {
+        self.failures.has_application = true;
+    }
+
+    pub(crate) fn set_leaderless(&mut self, now: Duration, why: Option<Leaderless>) {
+        self.failures.conditions.set_leaderless(now, why);
+    }
+
+    /// Reports the first deviation as a violation, unless another property has failed.
+    pub(crate) fn report_deviation(&mut self) {
+        self.oracle.tell_deviation();
+        self.update_failures(None);
     }
 
     pub(crate) fn progress(&self) -> u64 {
@@ -101,6 +132,9 @@ impl Observers {
 
     /// Checks an event, and counts its coverage.
     pub(crate) fn judge(&mut self, event: &Event<'_>) {
+        // The oracle also finds deviations between events.
+        self.update_failures(None);
+        self.recorder.trace_mut().steps.handle_event(event);
         self.progress += u64::from(!matches!(event.kind, Kind::Input(_) | Kind::Handled { .. }));
         if !self.oracle.trusts_engine() {
             self.coverage.observe(event, &self.oracle);
@@ -115,12 +149,15 @@ impl Observers {
         member: Option<WithRole>,
         clock: Option<Clock>,
     ) {
-        let shown = self.recorder.trace().lines().len();
+        let mark = self.recorder.trace().mark();
         self.recorder.observe(event, member, &self.oracle);
         if let Some(events) = &mut self.events {
-            let lines = &self.recorder.trace().lines()[shown..];
+            let (lines, _) = self.recorder.trace_mut().since(mark);
             events.observe(event, &Seen { clock, lines, oracle: &self.oracle });
+            self.failures.conditions.handle_event(event);
         }
+        let last = self.add_logged(event.now, member, mark);
+        self.update_failures(last);
     }
 
     pub(crate) fn observe_cluster(
@@ -138,34 +175,41 @@ impl Observers {
         self.write_violations(now);
     }
 
-    /// Adds a line to the trace and to a client's lane.
+    /// Adds a line to the trace and to a client's lane. `until` is the end of a fault.
     pub(crate) fn note_client(
         &mut self,
         now: Duration,
         name: &str,
-        what: &'static str,
+        (what, tag): (&'static str, Tag),
         text: &str,
         until: Option<Duration>,
     ) {
-        let text = text.replace(char::is_control, " ");
+        self.count_client_step();
+        let mark = self.recorder.trace().mark();
         let kind = if what == "fault" { what } else { "client" };
-        self.recorder.record(now, None, kind, format!("{name}: {text}"));
+        let text = text.replace(char::is_control, " ");
+        let line = Line { at: now, member: None, kind, words: format!("{name}: {text}") };
+        self.recorder.record_tagged(line, Tag { client: Some(name.to_owned()), ..tag });
         if let Some(events) = &mut self.events {
             events.client(now, name, what, &text, until);
         }
+        self.add_logged(now, None, mark);
     }
 
     pub(crate) fn logs_events(&self) -> bool {
         self.events.is_some()
     }
 
-    /// Adds a line to the trace and to a client's lane, without changing the hash.
-    pub(crate) fn show_client(&mut self, now: Duration, name: &str, text: &str) {
+    /// Shows a client's change of the application's state, without changing the hash.
+    pub(crate) fn show_state(&mut self, now: Duration, name: &str, text: &str) {
+        let mark = self.recorder.trace().mark();
         let text = text.replace(char::is_control, " ");
-        self.recorder.show_line(now, "client", format!("{name}: {text}"));
+        let line = Line { at: now, member: None, kind: "client", words: format!("{name}: {text}") };
+        self.recorder.show(line, Tag { client: Some(name.to_owned()), ..Topic::State.into() });
         if let Some(events) = &mut self.events {
             events.client(now, name, "operation", &text, None);
         }
+        self.add_logged(now, None, mark);
     }
 
     /// Counts a request that has succeeded.
@@ -173,7 +217,9 @@ impl Observers {
         self.acknowledged += 1;
     }
 
-    pub(crate) fn add_unmet(&mut self, unmet: Unmet) {
+    pub(crate) fn add_unmet(&mut self, unmet: Unmet, mut subjects: Vec<Subject>) {
+        subjects.extend(unmet.lease.map(Subject::Lease));
+        self.failures.add_unmet(unmet.at, subjects, (&self.recorder.trace().steps, None));
         self.unmet.push(unmet);
     }
 
@@ -183,6 +229,7 @@ impl Observers {
 
     /// The findings, in a report that says nothing of faults or hidden properties.
     pub(crate) fn report(&self, scenario: &Script, virtual_time: Duration) -> Report {
+        let causes = self.events.as_ref().map(|events| events.causes()).unwrap_or_default();
         Report {
             name: scenario.name.clone(),
             seed: scenario.seed,
@@ -200,7 +247,7 @@ impl Observers {
             hidden: BTreeSet::new(),
             panic: self.panic.clone(),
             judged: self.oracle.judged().clone(),
-            trace: self.recorder.trace().clone(),
+            trace: self.recorder.trace().clone().with_context(self.failures.context(causes)),
             events: None,
         }
     }
@@ -215,5 +262,26 @@ impl Observers {
         if let Some(events) = &mut self.events {
             events.violations(now, &self.oracle);
         }
+        self.update_failures(None);
+    }
+
+    /// Records new failures. `event` is the number of the event that caused them, if any.
+    fn update_failures(&mut self, event: Option<u64>) {
+        self.failures.update(&self.oracle, (&self.recorder.trace().steps, event));
+    }
+
+    /// Numbers the lines since a mark by the event log, and shows the changes of state that it has logged. Returns the
+    /// number of the last of these lines.
+    fn add_logged(&mut self, at: Duration, member: Option<WithRole>, mark: usize) -> Option<u64> {
+        let logged = self.events.as_mut()?.take_logged();
+        let mut numbers = Vec::from_iter(logged.numbers.into_iter().map(Some));
+        numbers.resize(self.recorder.trace().mark() - mark, None);
+        for (kind, words, tag, number) in logged.changes {
+            self.recorder.show(Line { at, member, kind, words }, tag);
+            numbers.push(number);
+        }
+        let (_, annotations) = self.recorder.trace_mut().since(mark);
+        annotations.iter_mut().zip(&numbers).for_each(|(line, number)| line.event = *number);
+        numbers.into_iter().flatten().max()
     }
 }

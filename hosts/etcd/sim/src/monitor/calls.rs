@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use lessor::LogIndex;
 use lessor_etcd::proto::etcdserverpb::LeaseGrantRequest;
-use lessor_sim::server::{Connection, ConnectionEnd, Observation};
+use lessor_sim::server::{Connection, ConnectionEnd, Note, NoteKind, Observation};
 use tonic::{Code, Status};
 
 use super::process::ClientProcess;
 use super::{CallEnd, CallId, lock};
-use crate::describe::{self, Subject};
+use crate::describe;
 use crate::grpc::method_name;
+use crate::rpc::Rpc;
 
 pub(super) struct Calls {
     connection: Connection,
@@ -23,9 +24,7 @@ pub(super) struct Calls {
 
 struct Call {
     id: CallId,
-    method: String,
-    /// What its last request was about.
-    subject: Subject,
+    rpc: Rpc,
 }
 
 /// A message is `None` if it is compressed.
@@ -35,31 +34,25 @@ impl Calls {
     }
 
     pub(super) fn handle_start(&mut self, stream: u32, path: &str) {
-        let method = method_name(path).to_owned();
-        let id = lock(&self.process).handle_start(self.connection.clone(), &method);
-        self.open.insert(stream, Call { id, method, subject: Subject::default() });
+        let method = method_name(path);
+        let id = lock(&self.process).handle_start(self.connection.clone(), method);
+        self.open.insert(stream, Call { id, rpc: Rpc::new(method, self.connection.member) });
     }
 
     pub(super) fn handle_request(&mut self, stream: u32, message: Option<&[u8]>) {
         let Some(call) = self.open.get_mut(&stream) else { return };
-        let subject = describe::request(&call.method, message.unwrap_or_default());
-        // The requests to cancel a watch, or for its progress, have no subject.
-        if !subject.text.is_empty() {
-            call.subject = subject;
-        }
+        let sent = call.rpc.handle_request(message.unwrap_or_default());
         let call = &self.open[&stream];
         let caller = &self.connection.caller;
         lock(&self.process).handle_request(caller.elapsed(), call.id, message);
-        if call.subject.may_write {
-            self.note(call, "sent");
-        }
-        if call.method == "LeaseGrant" {
+        sent.into_iter().for_each(|note| self.show(note));
+        if call.rpc.method == "LeaseGrant" {
             let LeaseGrantRequest { ttl, .. } = describe::decode(message.unwrap_or_default());
             caller.observe(&Observation::Grant(Duration::from_secs(
                 ttl.try_into().unwrap_or_default(),
             )));
         }
-        caller.observe(&match call.method.as_str() {
+        caller.observe(&match call.rpc.method.as_str() {
             method @ "LeaseKeepAlive" => Observation::Renew(method),
             method => Observation::Request(method),
         });
@@ -69,12 +62,13 @@ impl Calls {
         let Some(call) = self.open.get(&stream) else { return };
         let caller = &self.connection.caller;
         lock(&self.process).handle_response(caller.elapsed(), call.id, message);
-        let Some(message) = message else { return self.note(call, "a compressed response") };
-        let (text, token) = describe::response(&call.method, message);
-        self.note(call, &text);
-        if let Some(token) = token {
+        let Some(message) = message else {
+            return self.show(call.rpc.note(NoteKind::Call, "a compressed response"));
+        };
+        self.show(call.rpc.response(message));
+        if let Some(token) = describe::token(&call.rpc.method, message) {
             caller.observe(&Observation::Acquired(
-                call.subject.name.clone().into(),
+                call.rpc.subject.name.clone().into(),
                 LogIndex(token.unsigned_abs()),
             ));
         }
@@ -82,20 +76,21 @@ impl Calls {
 
     pub(super) fn handle_status(&mut self, stream: u32, status: &Status) {
         if status.code() == Code::Ok {
-            return self.end(stream, CallEnd::Finished, None);
+            return self.end(stream, CallEnd::Finished, |_| None);
         }
-        let outcome = format!("fails with {:?}: {}", status.code(), status.message());
-        self.end(stream, CallEnd::Failed, Some(&outcome));
+        self.end(stream, CallEnd::Failed, |rpc| Some(rpc.failure(status)));
     }
 
     pub(super) fn handle_cancel(&mut self, stream: u32) {
         let is_waiting =
             self.open.get(&stream).is_some_and(|call| lock(&self.process).is_waiting(call.id));
-        self.end(stream, CallEnd::Cancelled, is_waiting.then_some("cancelled by the client"));
+        self.end(stream, CallEnd::Cancelled, |rpc| is_waiting.then(|| rpc.cancellation()));
     }
 
     pub(super) fn handle_break(&mut self, stream: u32, cause: &str) {
-        self.end(stream, CallEnd::Failed, Some(&format!("breaks: {cause}")));
+        self.end(stream, CallEnd::Failed, |rpc| {
+            Some(rpc.note(NoteKind::Error, &format!("breaks: {cause}")))
+        });
     }
 
     pub(super) fn handle_go_away(&self, reason: &str) {
@@ -104,7 +99,7 @@ impl Calls {
                 "its connection to member-{}: fails with GOAWAY {reason}",
                 self.connection.member
             );
-            self.connection.caller.observe(&Observation::Call(&text));
+            self.show(Note { text, kind: NoteKind::Error, keys: Vec::new(), leases: Vec::new() });
         }
     }
 
@@ -125,18 +120,13 @@ impl Calls {
         }
     }
 
-    fn end(&mut self, stream: u32, end: CallEnd, outcome: Option<&str>) {
+    fn end(&mut self, stream: u32, end: CallEnd, outcome: impl FnOnce(&Rpc) -> Option<Note>) {
         let Some(call) = self.open.remove(&stream) else { return };
         lock(&self.process).handle_end(call.id, end);
-        outcome.into_iter().for_each(|outcome| self.note(&call, outcome));
+        outcome(&call.rpc).into_iter().for_each(|note| self.show(note));
     }
 
-    fn note(&self, Call { method, subject, .. }: &Call, outcome: &str) {
-        let space = if subject.text.is_empty() { "" } else { " " };
-        let text = format!(
-            "{method}{space}{} at member-{}: {outcome}",
-            subject.text, self.connection.member
-        );
-        self.connection.caller.observe(&Observation::Call(&text));
+    fn show(&self, note: Note) {
+        self.connection.caller.observe(&Observation::Call(note));
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use lessor_etcd::proto::mvccpb::Event;
 use lessor_etcd::proto::mvccpb::event::EventType;
+use lessor_sim::server::Note;
 
 use crate::describe;
 
@@ -29,7 +30,7 @@ impl History {
     }
 
     /// Records the events of the revisions that are new. Returns a trace line for each of those revisions.
-    pub(super) fn record(&mut self, at: Duration, events: &[Event]) -> Vec<String> {
+    pub(super) fn record(&mut self, at: Duration, events: &[Event]) -> Vec<Note> {
         let revision_of = |event: &Event| event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
         let mut lines = Vec::new();
         for events in events.chunk_by(|one, next| revision_of(one) == revision_of(next)) {
@@ -42,7 +43,7 @@ impl History {
                 let write = Write { revision, at, kind: event.r#type(), lease: kv.lease };
                 self.writes.entry(kv.key.clone()).or_default().push(write);
             }
-            lines.push(format!("etcd applies revision {revision}: {}", describe::write(events)));
+            lines.push(describe::write(revision, events));
         }
         lines
     }

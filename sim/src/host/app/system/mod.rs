@@ -67,7 +67,7 @@ impl System {
                     "handles SIGTERM, and tokio would deliver that to the seeds that run beside this one. Add \
                      `.process_per_seed()` to the simulation, or use `Client::stop_requested`",
                 ),
-                Call::Refused(why) => process.note("call", &why),
+                Call::Refused(why) => process.note_error(&why),
                 Call::OutOfDescriptors => process.shared.abort(process.client, tcp::OUT_OF_DESCRIPTORS),
         });
     }

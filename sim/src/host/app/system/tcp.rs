@@ -63,7 +63,7 @@ pub(super) fn listen(
     backlog: Backlog,
 ) {
     if let Err(error) = network.add_port(process, address, Arc::new(backlog)) {
-        process.note("call", &error.to_string());
+        process.note_error(&error.to_string());
     }
 }
 
@@ -106,7 +106,7 @@ async fn dial(
             let connected =
                 network.connect_to_member(process, member, to.port(), Origin::Socket).await;
             let note = |error: &io::Error| {
-                process.note("call", &format!("cannot connect to {name}: {error}"));
+                process.note_error(&format!("cannot connect to {name}: {error}"));
             };
             return Ok((connected.inspect_err(note)?, endpoint));
         }
@@ -115,7 +115,7 @@ async fn dial(
         }
         None => (ErrorKind::NetworkUnreachable, "no simulated machine has that address".to_owned()),
     };
-    process.note("call", &format!("cannot connect to {to}: {why}; use `Client::member_addresses`"));
+    process.note_error(&format!("cannot connect to {to}: {why}; use `Client::member_addresses`"));
     // A loop that retries at once must let time pass.
     process.shared.time.sleep(Duration::ZERO).await;
     Err(kind.into())

@@ -15,7 +15,7 @@ use lessor::{Error, Instant, LeaseId, MemberId, Request, RequestError, Response,
 
 use super::revokes::Revokes;
 use super::ttl_guarantee::guaranteed_part;
-use crate::judge::invariant::{Broken, Fact, GuardNews, Invariant, Judgements, Property, Scene};
+use crate::judge::invariant::{Fact, FactCheck, Finding, GuardNews, Judgements, Property, Scene};
 use crate::model::clock::Clock;
 
 #[derive(Debug, Default)]
@@ -56,7 +56,7 @@ struct GuardModel {
     engine_ended: Option<Duration>,
 }
 
-impl Invariant for KeepAlive {
+impl FactCheck for KeepAlive {
     wants!(
         Agreed Answered Asked BroughtBack Came Decided Ended Forgot Gone Guard Left Opened
         Scheduled Sent Stands Told
@@ -67,7 +67,7 @@ impl Invariant for KeepAlive {
         scene: &Scene<'_>,
         fact: &Fact<'_>,
         checks: &mut Judgements,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Finding> {
         if scene.healed.is_some() {
             self.healed.get_or_insert(scene.now);
         }
@@ -93,7 +93,7 @@ impl Invariant for KeepAlive {
                         let what = format!(
                             "expected lease {id}'s guard to stop after its end, but it renewed"
                         );
-                        return Err(Broken::new(Property::S18, what).about(*id));
+                        return Err(Finding::new(Property::S18, what).about(*id));
                     }
                     guard.check_interval(*id, sent)?;
                     guard.pending.insert(*ticket, (sent, None));
@@ -170,7 +170,7 @@ impl KeepAlive {
         id: LeaseId,
         news: GuardNews<'_>,
         checks: &mut Judgements,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Finding> {
         match news {
             GuardNews::Wanted { of, clock, in_bound } => {
                 self.guards.insert(id, GuardModel::new(of, clock, in_bound));
@@ -185,7 +185,7 @@ impl KeepAlive {
                 if let Some((property, left)) = self.guarantee(scene, id)
                     && !left.is_zero()
                 {
-                    return checks.hold(&[property]);
+                    return checks.pass(&[property]);
                 }
             }
             GuardNews::Lives { .. } => {
@@ -200,7 +200,7 @@ impl KeepAlive {
                 let Some(guard) = self.guards.remove(&id) else { return Ok(()) };
                 guard.check_overdue_loss(scene, id)?;
                 guard.check_reason(scene, id, why)?;
-                return checks.hold(&[Property::S18]);
+                return checks.pass(&[Property::S18]);
             }
         }
         Ok(())
@@ -212,14 +212,14 @@ impl KeepAlive {
         scene: &Scene<'_>,
         id: LeaseId,
         checks: &mut Judgements,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Finding> {
         let Some((property, left)) = self.guarantee(scene, id) else { return Ok(()) };
         if !left.is_zero() && !self.revokes.has(id) {
             let what =
                 format!("expected guarded lease {id} to last another {left:?}, but it is gone");
-            return Err(Broken::new(property, what).about(id));
+            return Err(Finding::new(property, what).about(id));
         }
-        checks.hold(&[property])
+        checks.pass(&[property])
     }
 
     /// The property that covers the guard, if any, and the time that it still guarantees.
@@ -279,7 +279,7 @@ impl GuardModel {
     }
 
     /// Records a clock reading of the guard, and checks that a due renew is not late.
-    fn handle_clock_read(&mut self, id: LeaseId, clock: Instant) -> Result<(), Broken> {
+    fn handle_clock_read(&mut self, id: LeaseId, clock: Instant) -> Result<(), Finding> {
         self.last_read = Some(clock);
         let Some(next) = self.next.take_if(|next| *next <= clock) else { return Ok(()) };
         let late = clock.saturating_since(next);
@@ -287,20 +287,20 @@ impl GuardModel {
         if late > 2 * TOLERANCE {
             let what =
                 format!("expected lease {id}'s guard to renew on time, but it is {late:?} late");
-            return Err(Broken::new(Property::S18, what).about(id).of(self.of));
+            return Err(Finding::new(Property::S18, what).about(id).of(self.of));
         }
         Ok(())
     }
 
     /// Checks the interval since the previous renew.
-    fn check_interval(&mut self, id: LeaseId, sent: Instant) -> Result<(), Broken> {
+    fn check_interval(&mut self, id: LeaseId, sent: Instant) -> Result<(), Finding> {
         let Some(before) = self.last_sent.replace(sent) else { return Ok(()) };
         let Some((last_success, ttl, _)) = self.last_success else { return Ok(()) };
         let least = ttl.as_duration() / if last_success == before { 3 } else { 10 };
         let waited = sent.saturating_since(before);
         if waited < least {
             let what = format!("expected {least:?} between renews of lease {id}, got {waited:?}");
-            return Err(Broken::new(Property::S18, what).about(id).of(self.of));
+            return Err(Finding::new(Property::S18, what).about(id).of(self.of));
         }
         Ok(())
     }
@@ -311,7 +311,7 @@ impl GuardModel {
     }
 
     /// Checks that no loss report is overdue.
-    fn check_overdue_loss(&self, scene: &Scene<'_>, id: LeaseId) -> Result<(), Broken> {
+    fn check_overdue_loss(&self, scene: &Scene<'_>, id: LeaseId) -> Result<(), Finding> {
         if let Some(engine_ended) = self.engine_ended
             && scene.now > engine_ended + TOLERANCE
         {
@@ -320,7 +320,7 @@ impl GuardModel {
                 "expected lease {id}'s guard to report its engine's end, got nothing for \
                  {late:?}"
             );
-            return Err(Broken::new(Property::S18, what).about(id).of(self.of));
+            return Err(Finding::new(Property::S18, what).about(id).of(self.of));
         }
         let clock = self.clock.read(scene.now);
         // A late response may arrive after its TTL has passed.
@@ -334,13 +334,13 @@ impl GuardModel {
             let late = clock.saturating_since(end);
             let what =
                 format!("expected lease {id}'s guard to time out {late:.3?} ago, but it did not");
-            return Err(Broken::new(Property::S18, what).about(id).of(self.of));
+            return Err(Finding::new(Property::S18, what).about(id).of(self.of));
         }
         Ok(())
     }
 
     /// Checks the reason given for a loss.
-    fn check_reason(&self, scene: &Scene<'_>, id: LeaseId, why: &CallError) -> Result<(), Broken> {
+    fn check_reason(&self, scene: &Scene<'_>, id: LeaseId, why: &CallError) -> Result<(), Finding> {
         let wrong = match why {
             CallError::Request(RequestError::Unknown | RequestError::NotPrimary { .. }) => {
                 let clock = self.clock.read(scene.now);
@@ -357,7 +357,7 @@ impl GuardModel {
         };
         if wrong {
             let what = format!("expected lease {id}'s guard to continue, got: {why}");
-            return Err(Broken::new(Property::S18, what).about(id).of(self.of));
+            return Err(Finding::new(Property::S18, what).about(id).of(self.of));
         }
         Ok(())
     }

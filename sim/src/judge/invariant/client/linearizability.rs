@@ -13,10 +13,11 @@ use lessor::{
     RequestError, Response,
 };
 
-use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Scene};
+use crate::judge::Subject;
+use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, Property, Scene};
 use crate::model::text;
 use crate::model::{Applied, Lease};
-use crate::scenario::{PartName, Scenario};
+use crate::scenario::{PartName, Script};
 
 /// The history of each lease and item, by log index.
 #[derive(Debug, Default)]
@@ -35,10 +36,10 @@ pub(crate) struct Linearizability {
     responses: Vec<(Duration, LogIndex)>,
 }
 
-impl Invariant for Linearizability {
+impl FactCheck for Linearizability {
     wants!(Agreed Answered);
 
-    fn configure(&mut self, scenario: &Scenario) {
+    fn configure(&mut self, scenario: &Script) {
         self.has_opaque_replies = scenario.store == PartName::APPLICATION;
     }
 
@@ -47,7 +48,7 @@ impl Invariant for Linearizability {
         scene: &Scene<'_>,
         fact: &Fact<'_>,
         checks: &mut Judgements,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Finding> {
         match fact {
             Fact::Agreed { entry, applied } => {
                 let proposal = entry.proposal.as_ref();
@@ -68,11 +69,14 @@ impl Invariant for Linearizability {
                     );
                     let lease = request.lease();
                     let lease = lease.or_else(|| text::lease_of_answer(answer));
-                    return Err(Broken::new(Property::S14, what).about(lease));
+                    let compared =
+                        [Subject::Event(*began), Subject::Entry(first), Subject::Entry(last)];
+                    let finding = Finding::new(Property::S14, what).about(lease);
+                    return Err(finding.with(Subject::of_request(request)).with(compared));
                 };
                 let before = self.responses.last().map_or(LogIndex(0), |(_, index)| *index);
                 self.responses.push((scene.now, index.max(before)));
-                return checks.hold(&[Property::S14]);
+                return checks.pass(&[Property::S14]);
             }
             _ => {}
         }

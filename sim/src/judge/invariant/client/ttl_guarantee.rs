@@ -14,8 +14,9 @@ use std::time::Duration;
 use lessor::{Command, LeaseId, Ttl};
 
 use super::revokes::Revokes;
+use crate::judge::Subject;
 use crate::judge::invariant::{
-    Broken, Fact, Invariant, Judgements, Property, Scene, guaranteed_by,
+    Fact, FactCheck, Finding, Judgements, Property, Scene, guaranteed_by,
 };
 
 /// The guaranteed end of each lease.
@@ -24,12 +25,14 @@ pub(crate) struct TtlGuarantee {
     until: BTreeMap<LeaseId, Duration>,
     /// Like `until`, for requests sent after the faults.
     healed_until: BTreeMap<LeaseId, Duration>,
+    /// When the response that gave each lease its guarantee arrived.
+    promised_at: BTreeMap<LeaseId, Duration>,
     revokes: Revokes,
     /// When a client's revoke last ended a lease with each ID.
     revoked_at: BTreeMap<LeaseId, Duration>,
 }
 
-impl Invariant for TtlGuarantee {
+impl FactCheck for TtlGuarantee {
     wants!(Agreed Answered Asked);
 
     fn observe(
@@ -37,7 +40,7 @@ impl Invariant for TtlGuarantee {
         scene: &Scene<'_>,
         fact: &Fact<'_>,
         checks: &mut Judgements,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Finding> {
         self.revokes.note(fact);
         match fact {
             Fact::Answered { request, sent, answer: Ok(response), .. } => {
@@ -51,7 +54,10 @@ impl Invariant for TtlGuarantee {
                 let until =
                     sent.saturating_add(guaranteed_part(ttl.as_duration(), scene.bound_ppm));
                 let guarantee = self.until.entry(id).or_default();
-                *guarantee = until.max(*guarantee);
+                if until > *guarantee {
+                    *guarantee = until;
+                    self.promised_at.insert(id, scene.now);
+                }
                 if scene.healed.is_some_and(|healed| healed <= *sent) {
                     let guarantee = self.healed_until.entry(id).or_default();
                     *guarantee = until.max(*guarantee);
@@ -91,8 +97,18 @@ impl Invariant for TtlGuarantee {
 }
 
 impl TtlGuarantee {
+    fn finding(&self, property: Property, id: LeaseId, what: String) -> Finding {
+        let promise = self.promised_at.get(&id).copied().map(Subject::Event);
+        Finding::new(property, what).about(id).with(promise)
+    }
+
     /// Checks that the lease was allowed to end.
-    fn check(&self, scene: &Scene<'_>, id: LeaseId, checks: &mut Judgements) -> Result<(), Broken> {
+    fn check(
+        &self,
+        scene: &Scene<'_>,
+        id: LeaseId,
+        checks: &mut Judgements,
+    ) -> Result<(), Finding> {
         let guarantees = [
             (Property::S2, self.until.get(&id).filter(|_| scene.clocks_hold)),
             (Property::L2, self.healed_until.get(&id)),
@@ -102,7 +118,7 @@ impl TtlGuarantee {
             if *until > scene.lessees && !self.revokes.has(id) {
                 let short = until.saturating_sub(scene.lessees);
                 let what = format!("expected lease {id} to last another {short:?}, but it is gone");
-                return Err(Broken::new(property, what).about(id));
+                return Err(self.finding(property, id, what));
             }
             checks.add_one(property);
         }
@@ -116,7 +132,7 @@ impl TtlGuarantee {
         id: LeaseId,
         left: Option<Ttl>,
         checks: &mut Judgements,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Finding> {
         let (Some(until), Some(left)) = (self.until.get(&id), left) else { return Ok(()) };
         if !scene.clocks_hold {
             return Ok(());
@@ -128,9 +144,9 @@ impl TtlGuarantee {
                 "expected lease {id}'s checkpoint to cover its guarantee, got {left}, \
                  {short:?} short"
             );
-            return Err(Broken::new(Property::S1c, what).about(id));
+            return Err(self.finding(Property::S1c, id, what));
         }
-        checks.hold(&[Property::S1c])
+        checks.pass(&[Property::S1c])
     }
 }
 

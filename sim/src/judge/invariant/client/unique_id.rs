@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use lessor::{Command, LeaseId, LogIndex, Request, Response};
 
-use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Scene};
+use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, Property, Scene};
 
 /// The restore count and index of each ID's first grant.
 #[derive(Debug, Default)]
@@ -15,7 +15,7 @@ pub(crate) struct UniqueId {
     log: u32,
 }
 
-impl Invariant for UniqueId {
+impl FactCheck for UniqueId {
     wants!(Agreed Answered BeganAnew);
 
     fn observe(
@@ -23,7 +23,7 @@ impl Invariant for UniqueId {
         _: &Scene<'_>,
         fact: &Fact<'_>,
         checks: &mut Judgements,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Finding> {
         match fact {
             Fact::BeganAnew => self.log += 1,
             Fact::Agreed { entry, applied } => {
@@ -41,9 +41,9 @@ impl Invariant for UniqueId {
             } => {
                 if self.granted.get(id).is_some_and(|first| *first != (self.log, *index)) {
                     let what = format!("expected a new ID, but lease {id} existed before");
-                    return Err(Broken::new(Property::S2b, what).about(Some(*id)));
+                    return Err(Finding::new(Property::S2b, what).about(Some(*id)));
                 }
-                return checks.hold(&[Property::S2b]);
+                return checks.pass(&[Property::S2b]);
             }
             _ => {}
         }

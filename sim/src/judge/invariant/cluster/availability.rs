@@ -13,6 +13,7 @@ use lessor::{MemberId, RequestError};
 
 use super::gap::Gap;
 use super::{ExpiredLeases, is_fast_cluster};
+use crate::judge::Topic;
 use crate::judge::bound::{Bounds, Promise};
 use crate::judge::{Asker, Check, Checker, ClusterEvent, Event, Kind, PropertyDef};
 use crate::model::text;
@@ -39,7 +40,8 @@ impl Availability {
 }
 
 impl Checker for Availability {
-    const PROPERTY: PropertyDef = PropertyDef::liveness("L13", "availability").rare();
+    const PROPERTY: PropertyDef =
+        PropertyDef::liveness("L13", "availability").rare().showing(&[Topic::Vote, Topic::Role]);
 
     fn applies(&self) -> bool {
         self.applies
@@ -104,7 +106,8 @@ impl Service {
 }
 
 impl Checker for Service {
-    const PROPERTY: PropertyDef = PropertyDef::liveness("L14", "service").rare();
+    const PROPERTY: PropertyDef =
+        PropertyDef::liveness("L14", "service").rare().showing(&[Topic::Response, Topic::Role]);
 
     fn applies(&self) -> bool {
         self.applies

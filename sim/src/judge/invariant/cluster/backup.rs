@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use lessor::{LogIndex, Term};
 
+use crate::judge::Topic;
 use crate::judge::{Check, Checker, ClusterEvent, Event, Kind, PropertyDef};
 use crate::scenario::Script;
 
@@ -25,7 +26,8 @@ impl Backup {
 }
 
 impl Checker for Backup {
-    const PROPERTY: PropertyDef = PropertyDef::safety("S27", "backup").rare();
+    const PROPERTY: PropertyDef =
+        PropertyDef::safety("S27", "backup").rare().showing(&[Topic::Snapshot]);
 
     fn applies(&self) -> bool {
         self.applies

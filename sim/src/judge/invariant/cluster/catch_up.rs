@@ -8,6 +8,7 @@ use lessor::{LogIndex, MemberId, MemberInput, Role};
 
 use super::{entry_bytes, is_fast_cluster};
 use crate::env::raft::Note;
+use crate::judge::Topic;
 use crate::judge::{Check, Checker, ClusterEvent, Event, Kind, PropertyDef};
 use crate::scenario::Script;
 
@@ -33,7 +34,8 @@ impl CatchUp {
 }
 
 impl Checker for CatchUp {
-    const PROPERTY: PropertyDef = PropertyDef::liveness("L17", "catch-up").rare();
+    const PROPERTY: PropertyDef =
+        PropertyDef::liveness("L17", "catch-up").rare().showing(&[Topic::Snapshot, Topic::Message]);
 
     fn applies(&self) -> bool {
         self.applies

@@ -7,6 +7,7 @@ use std::time::Duration;
 use lessor::MemberId;
 
 use super::is_fast_cluster;
+use crate::judge::Topic;
 use crate::judge::bound::{Bounds, Promise};
 use crate::judge::{Check, Checker, ClusterEvent, Event, Kind, PropertyDef};
 use crate::scenario::{Fault, Script};
@@ -32,7 +33,8 @@ impl Eviction {
 }
 
 impl Checker for Eviction {
-    const PROPERTY: PropertyDef = PropertyDef::liveness("L22", "eviction").rare();
+    const PROPERTY: PropertyDef =
+        PropertyDef::liveness("L22", "eviction").rare().showing(&[Topic::Message]);
 
     fn applies(&self) -> bool {
         self.applies

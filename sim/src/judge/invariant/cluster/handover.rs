@@ -7,6 +7,7 @@ use lessor::{MemberId, MemberInput, Request};
 
 use super::is_fast_cluster;
 use crate::env::raft::Note;
+use crate::judge::Topic;
 use crate::judge::bound::{Bounds, Promise};
 use crate::judge::{Check, Checker, ClusterEvent, Event, Kind, PropertyDef};
 use crate::scenario::{Fault, Script};
@@ -39,7 +40,8 @@ impl Handover {
 }
 
 impl Checker for Handover {
-    const PROPERTY: PropertyDef = PropertyDef::liveness("L15", "handover").rare();
+    const PROPERTY: PropertyDef =
+        PropertyDef::liveness("L15", "handover").rare().showing(&[Topic::Vote, Topic::Role]);
 
     fn applies(&self) -> bool {
         self.applies

@@ -8,6 +8,7 @@ use std::time::Duration;
 use lessor::{MemberInput, Request};
 
 use super::{ExpiredLeases, is_fast_cluster};
+use crate::judge::Topic;
 use crate::judge::bound::{Bounds, Promise};
 use crate::judge::{Check, Checker, ClusterEvent, Event, GuardNews, Kind, PropertyDef};
 use crate::model::text;
@@ -55,7 +56,9 @@ impl ResponseTime {
 }
 
 impl Checker for ResponseTime {
-    const PROPERTY: PropertyDef = PropertyDef::liveness("L25", "response time").rare();
+    const PROPERTY: PropertyDef = PropertyDef::liveness("L25", "response time")
+        .rare()
+        .showing(&[Topic::Response, Topic::Message]);
 
     fn applies(&self) -> bool {
         self.applies

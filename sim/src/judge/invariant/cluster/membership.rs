@@ -7,6 +7,7 @@ use std::time::Duration;
 use lessor::MemberId;
 
 use crate::env::raft::Note;
+use crate::judge::Topic;
 use crate::judge::{Check, Checker, ClusterEvent, Event, Health, Kind, PropertyDef};
 use crate::scenario::{Fault, Script};
 
@@ -26,7 +27,8 @@ impl Membership {
 }
 
 impl Checker for Membership {
-    const PROPERTY: PropertyDef = PropertyDef::safety("S26", "safe membership change").rare();
+    const PROPERTY: PropertyDef =
+        PropertyDef::safety("S26", "safe membership change").rare().showing(&[Topic::Snapshot]);
 
     fn applies(&self) -> bool {
         self.applies

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use lessor::{MemberId, MemberInput, Role};
 
+use crate::judge::Topic;
 use crate::judge::bound::{Bounds, Promise};
 use crate::judge::{Check, Checker, ClusterEvent, Event, Kind, PropertyDef};
 use crate::scenario::Script;
@@ -26,7 +27,8 @@ impl Redirect {
 }
 
 impl Checker for Redirect {
-    const PROPERTY: PropertyDef = PropertyDef::liveness("L18", "forward release").rare();
+    const PROPERTY: PropertyDef =
+        PropertyDef::liveness("L18", "forward release").rare().showing(&[Topic::Role]);
 
     fn applies(&self) -> bool {
         self.applies

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::is_fast_cluster;
 use crate::env::raft::Note;
+use crate::judge::Topic;
 use crate::judge::{Check, Checker, ClusterEvent, Event, Kind, PropertyDef};
 use crate::scenario::Script;
 
@@ -20,7 +21,8 @@ impl Stability {
 }
 
 impl Checker for Stability {
-    const PROPERTY: PropertyDef = PropertyDef::liveness("L16", "stable leader").rare();
+    const PROPERTY: PropertyDef =
+        PropertyDef::liveness("L16", "stable leader").rare().showing(&[Topic::Vote, Topic::Role]);
 
     fn applies(&self) -> bool {
         self.applies

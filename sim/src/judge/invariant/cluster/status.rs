@@ -10,6 +10,7 @@ use lessor_raft::{MemberState, Remedy, Status};
 
 use super::is_fast_cluster;
 use crate::env::raft::Note;
+use crate::judge::Topic;
 use crate::judge::bound::{Bounds, Promise};
 use crate::judge::{Check, Checker, ClusterEvent, Disturbance, Event, Health, Kind, PropertyDef};
 use crate::scenario::{Fault, Script};
@@ -90,7 +91,9 @@ impl TruthfulStatus {
 }
 
 impl Checker for TruthfulStatus {
-    const PROPERTY: PropertyDef = PropertyDef::safety("S33", "truthful status").rare();
+    const PROPERTY: PropertyDef = PropertyDef::safety("S33", "truthful status")
+        .rare()
+        .showing(&[Topic::Role, Topic::Snapshot]);
 
     fn applies(&self) -> bool {
         self.applies

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use lessor::{MemberId, Term};
 
+use crate::judge::Topic;
 use crate::judge::{Check, Checker, ClusterEvent, Event, Kind, PropertyDef};
 use crate::scenario::{PartName, Script};
 
@@ -23,7 +24,8 @@ impl Votes {
 }
 
 impl Checker for Votes {
-    const PROPERTY: PropertyDef = PropertyDef::safety("S37", "durable vote").rare();
+    const PROPERTY: PropertyDef =
+        PropertyDef::safety("S37", "durable vote").rare().showing(&[Topic::Vote, Topic::Disk]);
 
     fn applies(&self) -> bool {
         self.applies

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use lessor::{MemberId, Request, Ticket};
 
-use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Scene};
+use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, Property, Scene};
 use crate::judge::waiting::{Waiting, is_renew};
 
 #[derive(Debug, Default)]
@@ -28,7 +28,7 @@ struct Queue {
     scheduled: Duration,
 }
 
-impl Invariant for Admission {
+impl FactCheck for Admission {
     wants!(
         Came Forgot GivenUp Left Opened Replaced Resumed Scheduled Sent Stands Stopping Timer
         Told
@@ -39,7 +39,7 @@ impl Invariant for Admission {
         scene: &Scene<'_>,
         fact: &Fact<'_>,
         checks: &mut Judgements,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Finding> {
         let queue = self.members.entry(scene.member).or_default();
         match fact {
             Fact::Sent { call, request } => queue.waiting.push(scene.now, *call, request),
@@ -53,16 +53,16 @@ impl Invariant for Admission {
             Fact::Came { ticket, request } => {
                 queue.waiting.admit(request);
                 if is_renew(request) {
-                    return checks.hold(&[Property::S9e]);
+                    return checks.pass(&[Property::S9e]);
                 }
                 queue.admitted.insert(*ticket);
                 let taken = queue.admitted.len();
                 let permits = permits(scene);
                 if scene.has_queue && taken > permits {
                     let what = format!("expected at most {permits} admitted requests, got {taken}");
-                    return Err(Broken::new(Property::S9e, what).about(request.lease()));
+                    return Err(Finding::new(Property::S9e, what).about(request.lease()));
                 }
-                return checks.hold(&[Property::S9e]);
+                return checks.pass(&[Property::S9e]);
             }
             Fact::Forgot { ticket } | Fact::Told { ticket, .. } => {
                 let crowded = queue.admitted.len() + queue.waiting.len() > permits(scene);
@@ -83,7 +83,7 @@ impl Invariant for Admission {
                     let what = format!(
                         "expected {request} first after {waits:?}, but a timer overtook it"
                     );
-                    return Err(Broken::new(Property::S9e, what).about(request.lease()));
+                    return Err(Finding::new(Property::S9e, what).about(request.lease()));
                 }
             }
             Fact::Opened { .. } | Fact::Replaced => *queue = Queue::default(),
@@ -98,7 +98,7 @@ impl Invariant for Admission {
                         queue.admitted.len()
                     );
                     let lease = request.lease();
-                    return Err(Broken::new(Property::S9e, what).about(lease));
+                    return Err(Finding::new(Property::S9e, what).about(lease));
                 }
             }
             _ => {}

@@ -32,7 +32,7 @@ impl Exit<'_> {
 
 pub(crate) fn unrecoverable(error: &str) -> Finding {
     let message = format!("the member cannot recover from its intact disk: {error}");
-    Finding::new(Property::S4b.into(), message)
+    Finding::new(Property::S4b, message)
 }
 
 #[cfg(test)]

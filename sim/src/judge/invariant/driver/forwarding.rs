@@ -3,12 +3,12 @@
 
 use lessor::{Request, RequestError};
 
-use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Scene};
+use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, Property, Scene};
 
 #[derive(Debug, Default)]
 pub(crate) struct Forwarding;
 
-impl Invariant for Forwarding {
+impl FactCheck for Forwarding {
     wants!(Forwards);
 
     fn observe(
@@ -16,7 +16,7 @@ impl Invariant for Forwarding {
         _: &Scene<'_>,
         fact: &Fact<'_>,
         checks: &mut Judgements,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Finding> {
         // Promotions and demotions are never forwarded.
         let Fact::Forwards { request, taken, answer } = fact else { return Ok(()) };
         if matches!(request, Request::Promote | Request::Demote) {
@@ -26,9 +26,9 @@ impl Invariant for Forwarding {
             Err(RequestError::NotPrimary { leader: Some(leader) }) if !taken => {
                 let what =
                     format!("expected {request} to go to leader {leader}, but it was rejected");
-                Err(Broken::new(Property::S22, what).about(request.lease()))
+                Err(Finding::new(Property::S22, what).about(request.lease()))
             }
-            _ if *taken => checks.hold(&[Property::S22]),
+            _ if *taken => checks.pass(&[Property::S22]),
             _ => Ok(()),
         }
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use lessor::{MemberId, Output, Response};
 
+use crate::judge::Topic;
 use crate::judge::{Check, Checker, Event, Kind, PropertyDef};
 use crate::scenario::{PartName, Script};
 
@@ -25,7 +26,7 @@ impl RoleChange {
 }
 
 impl Checker for RoleChange {
-    const PROPERTY: PropertyDef = PropertyDef::safety("S32", "role change");
+    const PROPERTY: PropertyDef = PropertyDef::safety("S32", "role change").showing(&[Topic::Role]);
 
     fn applies(&self) -> bool {
         self.applies

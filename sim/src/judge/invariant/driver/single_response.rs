@@ -1,11 +1,11 @@
 //! S9, single response: no request gets two responses, and a graceful stop responds to all.
 
-use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Scene};
+use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, Property, Scene};
 
 #[derive(Debug, Default)]
 pub(crate) struct SingleResponse;
 
-impl Invariant for SingleResponse {
+impl FactCheck for SingleResponse {
     wants!(Stopped Told);
 
     fn observe(
@@ -13,9 +13,9 @@ impl Invariant for SingleResponse {
         _: &Scene<'_>,
         fact: &Fact<'_>,
         checks: &mut Judgements,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Finding> {
         match fact {
-            Fact::Told { ticket, asked: false, .. } => Err(Broken::new(
+            Fact::Told { ticket, asked: false, .. } => Err(Finding::new(
                 Property::S9,
                 format!("expected one response to request {}, got two", ticket.0),
             )),
@@ -25,10 +25,10 @@ impl Invariant for SingleResponse {
                          none",
                     ticket.0
                 );
-                Err(Broken::new(Property::S9, what).about(request.lease()))
+                Err(Finding::new(Property::S9, what).about(request.lease()))
             }
             Fact::Told { asked: true, .. } | Fact::Stopped { unanswered: None } => {
-                checks.hold(&[Property::S9])
+                checks.pass(&[Property::S9])
             }
             _ => Ok(()),
         }

@@ -9,7 +9,7 @@ use lessor::driver::Missed;
 use lessor::{ExpiredBatch, MemberId};
 
 use crate::judge::invariant::backpressure::Backpressure;
-use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Scene};
+use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, Property, Scene};
 
 #[derive(Debug, Default)]
 pub(crate) struct Subscription {
@@ -56,7 +56,7 @@ impl Streams {
     }
 }
 
-impl Invariant for Subscription {
+impl FactCheck for Subscription {
     wants!(Expired Heard Held Missed Opened Resumed Scheduled Stands StreamEnded Taken);
 
     fn observe(
@@ -64,7 +64,7 @@ impl Invariant for Subscription {
         scene: &Scene<'_>,
         fact: &Fact<'_>,
         checks: &mut Judgements,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Finding> {
         self.held.note(scene, fact);
         match fact {
             Fact::Opened { .. } => {
@@ -83,9 +83,9 @@ impl Invariant for Subscription {
                     let what = format!(
                         "expected the next batch in the stream, got {received} out of order"
                     );
-                    return Err(Broken::new(Property::S19, what));
+                    return Err(Finding::new(Property::S19, what));
                 }
-                return checks.hold(&[Property::S19]);
+                return checks.pass(&[Property::S19]);
             }
             _ => {}
         }
@@ -106,24 +106,24 @@ impl Invariant for Subscription {
                     let what =
                         "expected backpressure to end with idle subscribers, but it persists"
                             .to_owned();
-                    return Err(Broken::new(Property::S19, what));
+                    return Err(Finding::new(Property::S19, what));
                 }
             }
             Fact::Expired { .. } if self.held.timed_out(scene) => {
                 self.timed_out.insert(scene.member);
             }
             Fact::Missed if self.timed_out.contains(&scene.member) => {
-                return checks.hold(&[Property::S19]);
+                return checks.pass(&[Property::S19]);
             }
             Fact::Missed => {
                 let what = "expected backpressure until the timeout, but a subscriber missed \
                      batches"
                     .to_owned();
-                return Err(Broken::new(Property::S19, what));
+                return Err(Finding::new(Property::S19, what));
             }
             Fact::StreamEnded => {
                 let what = "expected a subscription to last as long as the engine, but it ended";
-                return Err(Broken::new(Property::S19, what.to_owned()));
+                return Err(Finding::new(Property::S19, what.to_owned()));
             }
             _ => {}
         }
@@ -139,6 +139,7 @@ mod tests {
     use lessor::{Digest, ExpiredBatch, LogIndex};
 
     use super::*;
+    use crate::judge::Broken;
     use crate::judge::invariant::harness::{Checked, History, lease};
 
     /// A subscriber's buffer is full from 1 s on. A lease expires `after` ms later than 10 ms before the subscriber

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use lessor::{Instant, LeaseId, MemberId, Request, RequestError, Ticket};
 
-use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Scene};
+use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, Property, Scene};
 
 #[derive(Debug, Default)]
 pub(crate) struct Timeout {
@@ -70,7 +70,7 @@ impl Renews {
     }
 }
 
-impl Invariant for Timeout {
+impl FactCheck for Timeout {
     wants!(Applied Came Decided Forgot Opened Replaced Resumed Scheduled Stands Told Waits);
 
     fn observe(
@@ -78,7 +78,7 @@ impl Invariant for Timeout {
         scene: &Scene<'_>,
         fact: &Fact<'_>,
         checks: &mut Judgements,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Finding> {
         let renews = self.renews.entry(scene.member).or_default();
         renews.note(fact);
         if let Fact::Stands { .. } = fact
@@ -89,7 +89,7 @@ impl Invariant for Timeout {
                  none",
                 ticket.0
             );
-            return Err(Broken::new(Property::S9d, what).about(id));
+            return Err(Finding::new(Property::S9d, what).about(id));
         }
         let demotions = self.demotions.entry(scene.member).or_default();
         // A request sent during a pause may have timed out on arrival.
@@ -106,7 +106,7 @@ impl Invariant for Timeout {
                     "expected request {} (demote) to complete, got an unknown outcome",
                     ticket.0
                 );
-                return Err(Broken::new(Property::S9d, what));
+                return Err(Finding::new(Property::S9d, what));
             }
             _ => {}
         }
@@ -130,7 +130,7 @@ impl Invariant for Timeout {
                 let Some(request) = pending.remove(ticket) else { return Ok(()) };
                 if scene.clocks_steady {
                     check(scene, *ticket, request)?;
-                    return checks.hold(&[Property::S9d]);
+                    return checks.pass(&[Property::S9d]);
                 }
             }
             // The first pending request has waited longest.
@@ -145,7 +145,7 @@ impl Invariant for Timeout {
     }
 }
 
-fn check(scene: &Scene<'_>, ticket: Ticket, request: PendingRequest) -> Result<(), Broken> {
+fn check(scene: &Scene<'_>, ticket: Ticket, request: PendingRequest) -> Result<(), Finding> {
     let PendingRequest { lease, end } = request;
     if scene.clock <= end.saturating_add(TOLERANCE) {
         return Ok(());
@@ -156,7 +156,7 @@ fn check(scene: &Scene<'_>, ticket: Ticket, request: PendingRequest) -> Result<(
         "expected a response to request {}{of} by its timeout, but it is {late:?} late",
         ticket.0
     );
-    Err(Broken::new(Property::S9d, what).about(lease))
+    Err(Finding::new(Property::S9d, what).about(lease))
 }
 
 /// The timing tolerance, which covers a timer and a few turns of the driver.

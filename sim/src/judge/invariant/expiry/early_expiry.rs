@@ -2,14 +2,15 @@
 //! grant, its last renew or the promotion.
 
 use super::earliest::Earliest;
-use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Scene};
+use crate::judge::Subject;
+use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, Property, Scene};
 
 #[derive(Debug, Default)]
 pub(crate) struct EarlyExpiry {
     earliest: Earliest,
 }
 
-impl Invariant for EarlyExpiry {
+impl FactCheck for EarlyExpiry {
     wants!(Applied Demoted Expired Promoted Served);
 
     fn observe(
@@ -17,7 +18,7 @@ impl Invariant for EarlyExpiry {
         scene: &Scene<'_>,
         fact: &Fact<'_>,
         checks: &mut Judgements,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Finding> {
         self.earliest.note(scene, fact);
         let Fact::Expired { batch } = fact else { return Ok(()) };
         if !self.earliest.is_primary(scene.member) {
@@ -25,14 +26,16 @@ impl Invariant for EarlyExpiry {
         }
         for id in &batch.leases {
             if let Some(bound) = self.earliest.of(scene.member, *id)
-                && bound > scene.latest
+                && bound.deadline > scene.latest
             {
-                let early = bound.saturating_since(scene.latest);
+                let early = bound.deadline.saturating_since(scene.latest);
                 let what = format!("expected lease {id} to last another {early:?}, but it expired");
-                return Err(Broken::new(Property::S1, what).about(*id));
+                return Err(Finding::new(Property::S1, what)
+                    .about(*id)
+                    .with([Subject::Event(bound.set_at)]));
             }
         }
-        checks.hold(&[Property::S1])
+        checks.pass(&[Property::S1])
     }
 }
 
@@ -46,6 +49,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+    use crate::judge::Broken;
 
     fn primary() -> History<EarlyExpiry> {
         let mut history = History::<EarlyExpiry>::default();

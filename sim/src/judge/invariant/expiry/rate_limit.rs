@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use lessor::{Instant, MemberId};
 
-use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Scene};
+use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, Property, Scene};
 
 /// Each primary's batches of the last second.
 #[derive(Debug, Default)]
@@ -14,7 +14,7 @@ pub(crate) struct RateLimit {
     last: BTreeMap<MemberId, VecDeque<(Instant, usize)>>,
 }
 
-impl Invariant for RateLimit {
+impl FactCheck for RateLimit {
     wants!(Expired Opened Promoted);
 
     fn observe(
@@ -22,7 +22,7 @@ impl Invariant for RateLimit {
         scene: &Scene<'_>,
         fact: &Fact<'_>,
         checks: &mut Judgements,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Finding> {
         match fact {
             Fact::Promoted { again: false, .. } | Fact::Opened { .. } => {
                 self.last.remove(&scene.member);
@@ -44,9 +44,9 @@ impl Invariant for RateLimit {
                 let most = scene.config.revoke_rate.get() as usize;
                 if count > most {
                     let what = format!("expected at most {most} expiries in a second, got {count}");
-                    return Err(Broken::new(Property::S10, what));
+                    return Err(Finding::new(Property::S10, what));
                 }
-                return checks.hold(&[Property::S10]);
+                return checks.pass(&[Property::S10]);
             }
             _ => {}
         }
@@ -59,6 +59,7 @@ mod tests {
     use lessor::ExpiredBatch;
 
     use super::*;
+    use crate::judge::Broken;
     use crate::judge::invariant::harness::{Checked, History, lease};
 
     fn expire(history: &mut History<RateLimit>, at: u64, count: i64) -> Result<Checked, Broken> {

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use lessor::{Error, Instant, LeaseId, MemberId, Request, RequestError, Ticket};
 
 use super::earliest::Earliest;
-use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Scene};
+use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, Property, Scene};
 
 /// Each primary's timely, undecided renews.
 #[derive(Debug, Default)]
@@ -24,7 +24,7 @@ pub(crate) struct RenewRace {
     revoked_by_client: BTreeSet<LeaseId>,
 }
 
-impl Invariant for RenewRace {
+impl FactCheck for RenewRace {
     wants!(Applied Asked Came Decided Demoted Expired Forgot Opened Promoted Served Timer);
 
     fn observe(
@@ -32,7 +32,7 @@ impl Invariant for RenewRace {
         scene: &Scene<'_>,
         fact: &Fact<'_>,
         checks: &mut Judgements,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Finding> {
         self.earliest.note(scene, fact);
         match fact {
             Fact::Asked { request: Request::Revoke { id } } => {
@@ -40,7 +40,7 @@ impl Invariant for RenewRace {
             }
             Fact::Came { ticket, request: Request::Renew { id } } => {
                 let renewed = (scene.member, *id);
-                let due = self.earliest.of(scene.member, *id);
+                let due = self.earliest.of(scene.member, *id).map(|bound| bound.deadline);
                 let last_timer = self.last_timer.get(&scene.member).copied().unwrap_or_default();
                 let in_time = due.is_some_and(|due| scene.clock.max(last_timer) < due);
                 if in_time && !self.expiring.contains(&renewed) {
@@ -65,9 +65,9 @@ impl Invariant for RenewRace {
                 if refused && !self.revoked_by_client.contains(&id) {
                     let what =
                         format!("expected a timely renew of lease {id} to succeed, but it is gone");
-                    return Err(Broken::new(Property::S1d, what).about(id));
+                    return Err(Finding::new(Property::S1d, what).about(id));
                 }
-                return checks.hold(&[Property::S1d]);
+                return checks.pass(&[Property::S1d]);
             }
             Fact::Demoted => {
                 self.pending.retain(|(member, _), _| *member != scene.member);
@@ -85,11 +85,11 @@ impl Invariant for RenewRace {
                             "expected lease {id} to await a renew of {since:.3?} ago, but it \
                              expired"
                         );
-                        return Err(Broken::new(Property::S1d, what).about(*id));
+                        return Err(Finding::new(Property::S1d, what).about(*id));
                     }
                     self.expiring.insert((scene.member, *id));
                 }
-                return checks.hold(&[Property::S1d]);
+                return checks.pass(&[Property::S1d]);
             }
             _ => {}
         }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use lessor::MemberId;
 
-use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Scene, left};
+use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, Property, Scene, left};
 
 /// The members that were just promoted.
 #[derive(Debug, Default)]
@@ -17,7 +17,7 @@ pub(crate) struct Smoothing {
     promoted: BTreeSet<MemberId>,
 }
 
-impl Invariant for Smoothing {
+impl FactCheck for Smoothing {
     wants!(After Promoted);
 
     fn observe(
@@ -25,7 +25,7 @@ impl Invariant for Smoothing {
         scene: &Scene<'_>,
         fact: &Fact<'_>,
         checks: &mut Judgements,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Finding> {
         let deadlines = match fact {
             Fact::Promoted { again: false, .. } => {
                 self.promoted.insert(scene.member);
@@ -65,9 +65,9 @@ impl Invariant for Smoothing {
             } else {
                 continue;
             };
-            return Err(Broken::new(Property::S1a, what).about(*id));
+            return Err(Finding::new(Property::S1a, what).about(*id));
         }
-        checks.hold(&[Property::S1a])
+        checks.pass(&[Property::S1a])
     }
 }
 

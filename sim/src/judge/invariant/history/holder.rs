@@ -2,7 +2,7 @@
 //! of it succeeds, and no read shows it free or with another lease. That holds while the lease must
 //! exist (S38), unless a client may have detached or moved the item.
 
-use super::all;
+use super::{all, contradiction};
 use crate::judge::history::{Call, Evidence, History};
 use crate::judge::{Check, Checker, PropertyDef};
 
@@ -25,7 +25,7 @@ impl Checker for SingleHolder {
             bound.peek()?;
             Some(bound.find(|(_, id)| shown != Some(*id)).map_or(Check::pass(), |(held, id)| {
                 let expected = format_args!("lease {id} to hold {item}, as it did at {held}");
-                Check::fail(expected, call).with_lease(id)
+                contradiction(expected, call, held).with_lease(id)
             }))
         }))
     }

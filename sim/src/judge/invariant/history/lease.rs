@@ -2,7 +2,7 @@
 //! until its TTL has passed on the client's clock, less drift, unless a client may have revoked it.
 //! Crashes and failovers change nothing about that.
 
-use super::all;
+use super::{all, contradiction};
 use crate::judge::history::{Call, Evidence, History};
 use crate::judge::{Check, Checker, PropertyDef};
 
@@ -18,7 +18,7 @@ impl Checker for LastingLease {
             Evidence::Missing(id) => history.promise(id, call.during).map(|(promised, ttl)| {
                 let expected =
                     format_args!("lease {id} to last {ttl} from its grant or renew at {promised}");
-                Check::fail(expected, call).with_lease(id)
+                contradiction(expected, call, promised).with_lease(id)
             }),
             Evidence::Holder(..) => None,
         }))

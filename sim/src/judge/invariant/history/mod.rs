@@ -2,7 +2,10 @@
 //!
 //! Each is a necessary condition of linearizability for one lease or item, so none needs a search.
 
-use crate::judge::{Check, Checker as _, PropertyDef};
+use std::fmt::Display;
+
+use crate::judge::history::{Call, Interval};
+use crate::judge::{Check, Checker as _, PropertyDef, Subject};
 
 pub(super) mod grant;
 pub(super) mod holder;
@@ -20,6 +23,14 @@ pub(crate) const HISTORY_PROPERTIES: [PropertyDef; 5] = [
     token::TokenOrder::PROPERTY,
     grant::ValidGrant::PROPERTY,
 ];
+
+/// Fails a call whose response contradicts that of the `earlier` call.
+fn contradiction(expected: impl Display, call: Call<'_>, earlier: Interval) -> Check {
+    let times = [earlier.sent, earlier.answered, call.during.sent, call.during.answered];
+    Check::fail(expected, call)
+        .with(Subject::of_request(call.request))
+        .with(times.map(Subject::Event))
+}
 
 /// Returns the first failure, or else the last check; a skip if there are no checks.
 fn all(checks: impl Iterator<Item = Check>) -> Check {

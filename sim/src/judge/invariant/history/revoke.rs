@@ -4,7 +4,7 @@
 
 use lessor::{Item, LeaseId};
 
-use super::all;
+use super::{all, contradiction};
 use crate::judge::history::{Call, Evidence, History, Interval};
 use crate::judge::{Check, Checker, PropertyDef};
 
@@ -19,14 +19,14 @@ impl Checker for LastingRevoke {
             Evidence::Missing(id) => final_end(history, id, call).map(|_| Check::pass()),
             Evidence::Exists(id) => final_end(history, id, call).map(|end| {
                 let expected = format_args!("lease {id} to stay gone, as it was at {end}");
-                Check::fail(expected, call).with_lease(id)
+                contradiction(expected, call, end).with_lease(id)
             }),
             Evidence::Holder(item, holder) => {
                 let id = holder?;
                 let release = final_release(history, item, id, call)?;
                 let expected =
                     format_args!("lease {id} to stay without {item}, as it was at {release}");
-                Some(Check::fail(expected, call).with_lease(id))
+                Some(contradiction(expected, call, release).with_lease(id))
             }
         }))
     }

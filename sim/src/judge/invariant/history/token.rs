@@ -3,7 +3,7 @@
 
 use lessor::{Request, Response};
 
-use super::all;
+use super::{all, contradiction};
 use crate::judge::history::{Call, History};
 use crate::judge::{Check, Checker, PropertyDef};
 
@@ -25,7 +25,7 @@ impl Checker for TokenOrder {
                 Check::pass()
             } else {
                 let expected = format_args!("a token above {token}, which {item} got at {claimed}");
-                Check::fail(expected, call).with_lease(*id)
+                contradiction(expected, call, claimed).with_lease(*id)
             })
         }))
     }

@@ -12,8 +12,8 @@ use lessor::{Command, LeaseId, MemberId, Request, Response, Term, Ttl};
 
 use crate::judge::bound::{Bounds, Promise};
 use crate::judge::invariant::client::ttl_guarantee::guaranteed_part;
-use crate::judge::invariant::{Broken, End, Fact, Invariant, Judgements, Property, Scene};
-use crate::scenario::Scenario;
+use crate::judge::invariant::{End, Fact, FactCheck, Finding, Judgements, Property, Scene};
+use crate::scenario::Script;
 
 /// The total time under a leader, and its value at each lease's last grant or renew.
 #[derive(Debug, Default)]
@@ -39,11 +39,11 @@ struct Led {
     leaderships: u32,
 }
 
-impl Invariant for BoundedLifetime {
+impl FactCheck for BoundedLifetime {
     wants!(Agreed BeganAnew Demoted Ended Held Opened Promoted Scheduled Served);
 
-    fn configure(&mut self, scenario: &Scenario) {
-        self.bounds = Bounds::new(&scenario.into());
+    fn configure(&mut self, scenario: &Script) {
+        self.bounds = Bounds::new(scenario);
     }
 
     fn outlives_the_log(&self) -> bool {
@@ -55,7 +55,7 @@ impl Invariant for BoundedLifetime {
         scene: &Scene<'_>,
         fact: &Fact<'_>,
         checks: &mut Judgements,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Finding> {
         match fact {
             Fact::BeganAnew => *self = Self { bounds: self.bounds, ..Self::default() },
             Fact::Promoted { .. } => {
@@ -124,7 +124,12 @@ impl BoundedLifetime {
         }
     }
 
-    fn end(&mut self, scene: &Scene<'_>, end: &End, checks: &mut Judgements) -> Result<(), Broken> {
+    fn end(
+        &mut self,
+        scene: &Scene<'_>,
+        end: &End,
+        checks: &mut Judgements,
+    ) -> Result<(), Finding> {
         for id in scene.state.leases.keys() {
             self.check(scene, *id);
         }
@@ -132,8 +137,8 @@ impl BoundedLifetime {
             return Ok(());
         }
         match self.outlived.take() {
-            Some((id, what)) => Err(Broken::new(Property::L5, what).about(id)),
-            None if self.checks > 0 => checks.hold(&[Property::L5]),
+            Some((id, what)) => Err(Finding::new(Property::L5, what).about(id)),
+            None if self.checks > 0 => checks.pass(&[Property::L5]),
             None => Ok(()),
         }
     }

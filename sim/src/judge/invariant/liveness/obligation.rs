@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use lessor::{LeaseId, MemberId};
 
-use crate::judge::{Finding, Property, PropertyDef};
+use crate::judge::{Finding, Property, PropertyDef, Topic};
 use crate::model::text;
 use crate::scenario::Need;
 
@@ -27,7 +27,9 @@ pub(crate) const EVENTUAL_EXPIRY: PropertyDef = PropertyDef::liveness("L23", "ev
 pub(crate) const IDLE_RESOURCES: PropertyDef =
     PropertyDef::liveness("L24", "idle resources").needing(&[Need::BuiltInHost]);
 pub(crate) const MEMBERSHIP_PROGRESS: PropertyDef =
-    PropertyDef::liveness("L21", "membership progress").rare();
+    PropertyDef::liveness("L21", "membership progress")
+        .rare()
+        .showing(&[Topic::Snapshot, Topic::Message]);
 
 /// Pending work that must complete within the bound.
 #[derive(Clone, Debug)]
@@ -93,7 +95,7 @@ impl Healthy {
         let message = format!(
             "expected a lasting leader without a fault since {since}, got another election"
         );
-        Err(Finding { member: Some(leader), ..Finding::new(Property::L7.into(), message) })
+        Err(Finding::new(Property::L7, message).of(leader))
     }
 
     /// Whether an obligation that arose at `since` should be met by now.

@@ -7,9 +7,10 @@ use std::time::Duration;
 use lessor::{LeaseId, LogIndex, Request};
 
 use super::history::History;
-use crate::judge::RecipeEvent;
+use crate::judge::{RecipeEvent, Subject};
 use crate::model::queue::Queue;
 use crate::model::recipe::{Call, Method, Outcome};
+use crate::model::text;
 
 #[derive(Default)]
 pub(crate) struct Calls {
@@ -48,6 +49,7 @@ pub(crate) struct Active {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Moment {
     sequence: u64,
+    at: Duration,
     /// The log's last committed entry.
     pub(super) index: LogIndex,
 }
@@ -78,7 +80,7 @@ impl Calls {
 
     pub(super) fn update(&mut self, client: &str, event: &RecipeEvent<'_>) {
         self.sequence += 1;
-        let now = Moment { sequence: self.sequence, index: self.history.applied() };
+        let now = Moment { sequence: self.sequence, at: self.now, index: self.history.applied() };
         match *event {
             RecipeEvent::Began(id, call) => self.begin(id, client, call, now),
             RecipeEvent::Queued(id) => {
@@ -147,8 +149,19 @@ fn may_send(call: &Call, request: &Request) -> bool {
     matches!((request, &call.method), (Request::Grant { .. }, Method::Open(_)))
 }
 
+impl Active {
+    /// The call's client, its lease and its queue, and the moments at which it began, queued and acquired.
+    pub(super) fn subjects(&self) -> impl Iterator<Item = Subject> {
+        let moments = [Some(self.began), self.queued, self.acquired.map(|(moment, _)| moment)];
+        let moments = moments.into_iter().flatten().map(|moment| Subject::Event(moment.at));
+        Subject::of_call(&self.call).chain([Subject::Client(self.client.clone())]).chain(moments)
+    }
+}
+
+/// One session can make the same call twice, so the text has the call's number and start.
 impl fmt::Display for Active {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.client, self.call)
+        let Self { id, client, call, began, .. } = self;
+        write!(f, "{client}: {call} [call {id}, begun at {}]", text::moment(began.at))
     }
 }

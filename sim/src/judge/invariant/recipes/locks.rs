@@ -40,7 +40,7 @@ impl Rule for Exclusion {
         match conflict.and_then(|holder| Some((holder, holder.acquired?.1))) {
             Some((holder, token)) => {
                 let expected = format_args!("{holder} with token {token} as the only holder");
-                fail(expected, call, outcome, None)
+                fail(expected, call, outcome, None).with(holder.subjects())
             }
             None => Check::pass(),
         }
@@ -96,7 +96,7 @@ impl Rule for Fairness {
         match waiters.find(|rival| rival.queued.is_some_and(|queued| queued < call.began)) {
             Some(first) => {
                 let expected = format_args!("the turn of {first}, which was queued first");
-                fail(expected, call, outcome, None)
+                fail(expected, call, outcome, None).with(first.subjects())
             }
             None => Check::pass(),
         }

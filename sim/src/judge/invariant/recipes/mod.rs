@@ -109,5 +109,7 @@ fn fail(
     outcome: &Outcome<'_>,
     lease: Option<LeaseId>,
 ) -> Check {
-    Check::fail(expected, format_args!("{call}: {outcome}")).with_lease(lease.or(call.call.lease))
+    Check::fail(expected, format_args!("{call}: {outcome}"))
+        .with_lease(lease.or(call.call.lease))
+        .with(call.subjects())
 }

@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 
 use lessor::{Digest, Entry, LogIndex, MemberId, Term};
 
-use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Scene};
+use crate::judge::Subject;
+use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, Property, Scene};
 
 /// The first value seen at each index and term.
 #[derive(Debug, Default)]
@@ -18,7 +19,7 @@ pub(crate) struct Agreement {
     past: Option<Term>,
 }
 
-impl Invariant for Agreement {
+impl FactCheck for Agreement {
     wants!(Applied Elected Handed Stands Vanished);
 
     fn observe(
@@ -26,58 +27,59 @@ impl Invariant for Agreement {
         scene: &Scene<'_>,
         fact: &Fact<'_>,
         checks: &mut Judgements,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Finding> {
         match fact {
             Fact::Applied { entry, .. } => {
                 let first = self.entries.entry(entry.index).or_insert_with(|| (*entry).clone());
                 if first == *entry {
-                    return checks.hold(&[Property::S5]);
+                    return checks.pass(&[Property::S5]);
                 }
                 let what = format!(
                     "expected all members to apply the same entry {}, but it differs",
                     entry.index
                 );
-                Err(Broken::new(Property::S5, what))
+                Err(Finding::new(Property::S5, what).with([Subject::Entry(entry.index)]))
             }
             Fact::Stands { applied, digest } => {
                 let &mut (member, first) =
                     self.digests.entry(*applied).or_insert((scene.member, *digest));
                 if first == *digest {
-                    return checks.hold(&[Property::S5]);
+                    return checks.pass(&[Property::S5]);
                 }
                 let what = format!(
                     "expected member {member}'s digest {first} at index {applied}, got \
                          {digest}"
                 );
-                Err(Broken::new(Property::S5, what))
+                let compared = [Subject::Member(member), Subject::Entry(*applied)];
+                Err(Finding::new(Property::S5, what).with(compared))
             }
             Fact::Elected { term, leader } => {
                 if let Some(past) = self.past.take().filter(|past| past >= term) {
                     let what =
                         format!("expected a term above {past} after the restart, got {term}");
-                    return Err(Broken::new(Property::S5, what).of(*leader));
+                    return Err(Finding::new(Property::S5, what).of(*leader));
                 }
                 let first = *self.leaders.entry(*term).or_insert(*leader);
                 if first == *leader {
-                    return checks.hold(&[Property::S5]);
+                    return checks.pass(&[Property::S5]);
                 }
                 let what =
                     format!("expected one leader in term {term}, got members {first} and {leader}");
-                Err(Broken::new(Property::S5, what).of(*leader))
+                Err(Finding::new(Property::S5, what).of(*leader).with([Subject::Member(first)]))
             }
             Fact::Handed { entry, agreed } => match agreed {
-                Some(agreed) if agreed == entry => checks.hold(&[Property::S5]),
+                Some(agreed) if agreed == entry => checks.pass(&[Property::S5]),
                 Some(_) => {
                     let what = format!(
                         "expected the committed entry {}, got a different one",
                         entry.index
                     );
-                    Err(Broken::new(Property::S5, what))
+                    Err(Finding::new(Property::S5, what))
                 }
                 None => {
                     let what =
                         format!("expected consecutive entries, got {} after a gap", entry.index);
-                    Err(Broken::new(Property::S5, what))
+                    Err(Finding::new(Property::S5, what))
                 }
             },
             Fact::Vanished { after } => {
@@ -96,7 +98,7 @@ pub(crate) fn check_barrier(
     last: Option<&Entry>,
     term: Term,
     barrier: LogIndex,
-) -> Result<(), Broken> {
+) -> Result<(), Finding> {
     let Some(Entry { index, .. }) = last.filter(|last| last.term < term && last.index > barrier)
     else {
         return Ok(());
@@ -104,7 +106,7 @@ pub(crate) fn check_barrier(
     let what = format!(
         "expected the leader of term {term} to have the committed entry {index}, got barrier {barrier}"
     );
-    Err(Broken::new(Property::S5, what))
+    Err(Finding::new(Property::S5, what).with([Subject::Entry(*index)]))
 }
 
 #[cfg(test)]

@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 
 use lessor::Term;
 
-use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Scene};
+use crate::judge::Subject;
+use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, Property, Scene};
 
 /// The last term, and what was committed in it.
 #[derive(Debug, Default)]
@@ -16,7 +17,7 @@ pub(crate) struct Fencing {
     sequences: BTreeSet<u64>,
 }
 
-impl Invariant for Fencing {
+impl FactCheck for Fencing {
     wants!(Agreed);
 
     fn observe(
@@ -24,14 +25,14 @@ impl Invariant for Fencing {
         _: &Scene<'_>,
         fact: &Fact<'_>,
         checks: &mut Judgements,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Finding> {
         let Fact::Agreed { entry, .. } = fact else { return Ok(()) };
         if entry.term < self.term {
             let term = entry.term;
             let last = self.term;
             let what =
                 format!("expected term {last} or later for entry {}, got {term}", entry.index);
-            return Err(Broken::new(Property::S11, what));
+            return Err(Finding::new(Property::S11, what).with([Subject::Entry(entry.index)]));
         }
         if entry.term > self.term {
             self.sequences.clear();
@@ -42,16 +43,16 @@ impl Invariant for Fencing {
             let from = proposal.term;
             let to = entry.term;
             let what = format!("expected a proposal to commit in its term {from}, got term {to}");
-            return Err(Broken::new(Property::S11, what));
+            return Err(Finding::new(Property::S11, what).with([Subject::Entry(entry.index)]));
         }
         if !self.sequences.insert(proposal.sequence) {
             let what = format!(
                 "expected proposal {} of term {} once, got it twice",
                 proposal.sequence, self.term
             );
-            return Err(Broken::new(Property::S7a, what));
+            return Err(Finding::new(Property::S7a, what).with([Subject::Entry(entry.index)]));
         }
-        checks.hold(&[Property::S11, Property::S7a])
+        checks.pass(&[Property::S11, Property::S7a])
     }
 }
 
@@ -60,6 +61,7 @@ mod tests {
     use lessor::Entry;
 
     use super::*;
+    use crate::judge::Broken;
     use crate::judge::invariant::harness::{Checked, History, entry, revoked};
     use crate::model::Applied;
 

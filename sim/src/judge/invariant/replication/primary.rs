@@ -6,14 +6,15 @@ use std::collections::BTreeSet;
 
 use lessor::{MemberId, Request};
 
-use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Scene};
+use crate::judge::Subject;
+use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, Property, Scene};
 
 #[derive(Debug, Default)]
 pub(crate) struct Primary {
     promoted: BTreeSet<MemberId>,
 }
 
-impl Invariant for Primary {
+impl FactCheck for Primary {
     wants!(After Demoted Expired Promoted Served);
 
     fn observe(
@@ -21,17 +22,17 @@ impl Invariant for Primary {
         scene: &Scene<'_>,
         fact: &Fact<'_>,
         checks: &mut Judgements,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Finding> {
         let (what, lease) = match fact {
             Fact::Promoted { barrier, .. } => {
                 self.promoted.insert(scene.member);
                 let applied = scene.state.applied;
                 if applied >= *barrier {
-                    return checks.hold(&[Property::S6b]);
+                    return checks.pass(&[Property::S6b]);
                 }
                 let what =
                     format!("expected applied index {barrier} before promotion, got {applied}");
-                return Err(Broken::new(Property::S6b, what));
+                return Err(Finding::new(Property::S6b, what).with([Subject::Entry(*barrier)]));
             }
             Fact::Demoted => {
                 self.promoted.remove(&scene.member);
@@ -40,7 +41,7 @@ impl Invariant for Primary {
             Fact::Expired { .. } | Fact::Served { request: Request::Renew { .. }, .. }
                 if self.promoted.contains(&scene.member) =>
             {
-                return checks.hold(&[Property::S6]);
+                return checks.pass(&[Property::S6]);
             }
             Fact::Expired { batch } => (format!("{} leases expired", batch.leases.len()), None),
             Fact::Served { request: Request::Renew { id }, .. } => {
@@ -52,7 +53,7 @@ impl Invariant for Primary {
             _ => return Ok(()),
         };
         let what = format!("expected a non-primary to stay passive, but {what}");
-        Err(Broken::new(Property::S6, what).about(lease))
+        Err(Finding::new(Property::S6, what).about(lease))
     }
 }
 

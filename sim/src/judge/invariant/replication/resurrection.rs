@@ -5,12 +5,12 @@
 
 use lessor::{Request, Response};
 
-use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Scene};
+use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, Property, Scene};
 
 #[derive(Debug, Default)]
 pub(crate) struct Resurrection;
 
-impl Invariant for Resurrection {
+impl FactCheck for Resurrection {
     wants!(Expired Served);
 
     fn observe(
@@ -18,23 +18,23 @@ impl Invariant for Resurrection {
         scene: &Scene<'_>,
         fact: &Fact<'_>,
         checks: &mut Judgements,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Finding> {
         let exists = |id| scene.state.leases.contains_key(id);
         match fact {
             Fact::Expired { batch } => match batch.leases.iter().find(|id| !exists(id)) {
                 Some(id) => {
                     let what = format!("expected revoked lease {id} to stay gone, but it expired");
-                    Err(Broken::new(Property::S7, what).about(*id))
+                    Err(Finding::new(Property::S7, what).about(*id))
                 }
-                None => checks.hold(&[Property::S7]),
+                None => checks.pass(&[Property::S7]),
             },
             Fact::Served { request: Request::Renew { id }, .. } => {
                 if exists(id) || scene.renewed_and_gone.contains(id) {
-                    return checks.hold(&[Property::S9a]);
+                    return checks.pass(&[Property::S9a]);
                 }
                 let what =
                     format!("expected a renew of revoked lease {id} to fail, but it succeeded");
-                Err(Broken::new(Property::S9a, what).about(*id))
+                Err(Finding::new(Property::S9a, what).about(*id))
             }
             Fact::Served {
                 request: Request::Lookup { id },
@@ -45,11 +45,11 @@ impl Invariant for Resurrection {
                 if found.as_ref().map(|found| found.items.iter().collect::<Vec<_>>())
                     == items.map(|items| items.iter().collect())
                 {
-                    return checks.hold(&[Property::S7]);
+                    return checks.pass(&[Property::S7]);
                 }
                 let what =
                     format!("expected a lookup of lease {id} to match the log, but it differs");
-                Err(Broken::new(Property::S7, what).about(*id))
+                Err(Finding::new(Property::S7, what).about(*id))
             }
             _ => Ok(()),
         }

@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use lessor::{Command, Entry, LeaseId, MemberId, Request, Response, Term, Ttl};
 
-use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Scene};
+use crate::judge::Subject;
+use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, Property, Scene};
 use crate::model::Applied;
 
 /// Keeps every TTL that an ID was granted with, because one delivery can reuse the ID.
@@ -22,7 +23,7 @@ pub(crate) struct StaleLeader {
     granted: BTreeSet<(LeaseId, Ttl)>,
 }
 
-impl Invariant for StaleLeader {
+impl FactCheck for StaleLeader {
     wants!(Agreed Applied Demoted Elected Expired Leads Opened Served Vanished);
 
     fn observe(
@@ -30,7 +31,7 @@ impl Invariant for StaleLeader {
         scene: &Scene<'_>,
         fact: &Fact<'_>,
         checks: &mut Judgements,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Finding> {
         match fact {
             Fact::Agreed { entry, applied } => self.note_grant(entry, applied),
             // A standalone member's terms restart from its store.
@@ -59,19 +60,20 @@ impl Invariant for StaleLeader {
                 let term = self.terms.get(&scene.member).copied().unwrap_or_default();
                 let later =
                     self.elected.iter().rev().find(|(later, at)| *later > term && at < came);
-                if let Some((later, _)) = later {
+                if let Some((later, elected_at)) = later {
                     let what = format!(
                         "expected term {later}'s leader to renew lease {id}, but term \
                          {term}'s did"
                     );
-                    return Err(Broken::new(Property::S9b, what).about(*id));
+                    let compared = [*elected_at, *came].map(Subject::Event);
+                    return Err(Finding::new(Property::S9b, what).about(*id).with(compared));
                 }
                 if self.expired.get(&scene.member).is_some_and(|expired| expired.contains(id)) {
                     let what =
                         format!("expected a renew of expired lease {id} to wait, but it succeeded");
-                    return Err(Broken::new(Property::S9c, what).about(*id));
+                    return Err(Finding::new(Property::S9c, what).about(*id));
                 }
-                return checks.hold(&[Property::S9b, Property::S9c]);
+                return checks.pass(&[Property::S9b, Property::S9c]);
             }
             Fact::Served {
                 request: Request::Grant { ttl: requested, .. },
@@ -82,9 +84,9 @@ impl Invariant for StaleLeader {
                     let what = format!(
                         "expected lease {id}'s logged TTL, at least {requested}, got {ttl}"
                     );
-                    return Err(Broken::new(Property::S2a, what).about(*id));
+                    return Err(Finding::new(Property::S2a, what).about(*id));
                 }
-                return checks.hold(&[Property::S2a]);
+                return checks.pass(&[Property::S2a]);
             }
             // An existing lease keeps its TTL.
             Fact::Served {
@@ -97,9 +99,9 @@ impl Invariant for StaleLeader {
                         "expected the logged lease of request {request}, got lease {id}, TTL \
                          {ttl}"
                     );
-                    return Err(Broken::new(Property::S2a, what).about(*id));
+                    return Err(Finding::new(Property::S2a, what).about(*id));
                 }
-                return checks.hold(&[Property::S2a]);
+                return checks.pass(&[Property::S2a]);
             }
             _ => {}
         }

@@ -12,7 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use lessor::{LogIndex, MemberId};
 
-use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Scene};
+use crate::judge::Subject;
+use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, Property, Scene};
 
 #[derive(Debug, Default)]
 pub(crate) struct Atomicity {
@@ -22,7 +23,7 @@ pub(crate) struct Atomicity {
     salts: BTreeMap<MemberId, (u64, LogIndex)>,
 }
 
-impl Invariant for Atomicity {
+impl FactCheck for Atomicity {
     wants!(Commit Durable Opened Refused Replaced Stands Told Unreadable);
 
     fn observe(
@@ -30,7 +31,7 @@ impl Invariant for Atomicity {
         scene: &Scene<'_>,
         fact: &Fact<'_>,
         checks: &mut Judgements,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Finding> {
         if matches!(fact, Fact::Opened { .. } | Fact::Replaced) {
             self.unreadable.remove(&scene.member);
         }
@@ -42,7 +43,7 @@ impl Invariant for Atomicity {
                 && applied < stored.applied
             {
                 let what = "expected the store to keep its ID salt, but it changed".to_owned();
-                return Err(Broken::new(Property::S4b, what));
+                return Err(Finding::new(Property::S4b, what));
             }
         }
         match fact {
@@ -53,7 +54,7 @@ impl Invariant for Atomicity {
             Fact::Stands { .. } if self.unreadable.contains(&scene.member) => {
                 let what =
                     "expected an unreadable store to stop the member, but it runs".to_owned();
-                Err(Broken::new(Property::S4d, what))
+                Err(Finding::new(Property::S4d, what))
             }
             Fact::Durable { applied } => {
                 self.durable.insert(scene.member, *applied);
@@ -64,15 +65,15 @@ impl Invariant for Atomicity {
                 self.salts.remove(&scene.member);
                 Ok(())
             }
-            Fact::Refused => checks.hold(&[Property::S4d]),
+            Fact::Refused => checks.pass(&[Property::S4d]),
             Fact::Opened { stored, difference, rotten: true } => {
                 // Rolling back would lose committed data.
                 let lost = self.durable.get(&scene.member).is_some_and(|at| stored.applied < *at);
                 if lost || *difference != Some(None) {
                     let what = "expected a corrupt store to be rejected, but it opened".to_owned();
-                    return Err(Broken::new(Property::S4d, what));
+                    return Err(Finding::new(Property::S4d, what));
                 }
-                checks.hold(&[Property::S4d])
+                checks.pass(&[Property::S4d])
             }
             Fact::Opened { stored, difference, rotten: false } => {
                 let durable = self.durable.get(&scene.member).copied().unwrap_or_default();
@@ -81,7 +82,7 @@ impl Invariant for Atomicity {
                         "expected to recover durable index {durable}, got {}",
                         stored.applied
                     );
-                    return Err(Broken::new(Property::S4a, what));
+                    return Err(Finding::new(Property::S4a, what).with([Subject::Entry(durable)]));
                 }
                 match difference {
                     None => {
@@ -89,29 +90,29 @@ impl Invariant for Atomicity {
                             "expected to recover a committed index, got {}",
                             stored.applied
                         );
-                        Err(Broken::new(Property::S4b, what))
+                        Err(Finding::new(Property::S4b, what))
                     }
                     Some(Some(difference)) => {
                         let what = format!("recovered at {}: {difference}", stored.applied);
-                        Err(Broken::new(Property::S4b, what).about(difference.lease()))
+                        Err(Finding::new(Property::S4b, what).about_difference(difference))
                     }
-                    Some(None) => checks.hold(&[Property::S4b]),
+                    Some(None) => checks.pass(&[Property::S4b]),
                 }
             }
             Fact::Commit { difference: Some(difference), transaction, .. }
                 if !difference.is_loss() =>
             {
                 let what = format!("at {}: {difference}", transaction.applied);
-                Err(Broken::new(Property::S4, what).about(difference.lease()))
+                Err(Finding::new(Property::S4, what).about_difference(difference))
             }
-            Fact::Commit { .. } => checks.hold(&[Property::S4]),
+            Fact::Commit { .. } => checks.pass(&[Property::S4]),
             Fact::Told { speaks_of, durable, .. } if speaks_of > durable => {
                 let what = format!(
                     "expected durable index {speaks_of} before the response, got {durable}"
                 );
-                Err(Broken::new(Property::S4a, what))
+                Err(Finding::new(Property::S4a, what).with([Subject::Entry(*speaks_of)]))
             }
-            Fact::Told { .. } => checks.hold(&[Property::S4a]),
+            Fact::Told { .. } => checks.pass(&[Property::S4a]),
             _ => Ok(()),
         }
     }
@@ -123,6 +124,7 @@ mod tests {
     use lessor::backend::Stored;
 
     use super::*;
+    use crate::judge::Broken;
     use crate::judge::invariant::harness::{Checked, History, lease, transaction};
     use crate::model::Difference;
 

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use lessor::{LogIndex, MemberId};
 
-use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Scene};
+use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, Property, Scene};
 
 /// Each store's applied index.
 #[derive(Debug, Default)]
@@ -17,7 +17,7 @@ pub(crate) struct CommitOrder {
     failed: BTreeSet<MemberId>,
 }
 
-impl Invariant for CommitOrder {
+impl FactCheck for CommitOrder {
     wants!(Commit Opened Repeated WriteFailed);
 
     fn observe(
@@ -25,16 +25,16 @@ impl Invariant for CommitOrder {
         scene: &Scene<'_>,
         fact: &Fact<'_>,
         checks: &mut Judgements,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Finding> {
         if matches!(fact, Fact::Commit { .. }) && self.failed.contains(&scene.member) {
             let what = "expected a failed commit to stop the member, but it continues".to_owned();
-            return Err(Broken::new(Property::S12b, what));
+            return Err(Finding::new(Property::S12b, what));
         }
         match fact {
             Fact::Opened { stored, .. } => {
                 self.applied_index.insert(scene.member, stored.applied);
                 if self.failed.remove(&scene.member) {
-                    return checks.hold(&[Property::S12b]);
+                    return checks.pass(&[Property::S12b]);
                 }
             }
             Fact::WriteFailed => {
@@ -48,14 +48,14 @@ impl Invariant for CommitOrder {
                         "expected a transaction advancing from {applied_index}, got {} to {}",
                         transaction.after, transaction.applied
                     );
-                    return Err(Broken::new(Property::S12c, what));
+                    return Err(Finding::new(Property::S12c, what));
                 }
-                return checks.hold(&[Property::S12c]);
+                return checks.pass(&[Property::S12c]);
             }
-            Fact::Repeated { refused: true } => return checks.hold(&[Property::S12a]),
+            Fact::Repeated { refused: true } => return checks.pass(&[Property::S12a]),
             Fact::Repeated { refused: false } => {
                 let what = "expected a repeated transaction to fail, but it committed".to_owned();
-                return Err(Broken::new(Property::S12a, what));
+                return Err(Finding::new(Property::S12a, what));
             }
             _ => {}
         }

@@ -2,12 +2,12 @@
 //!
 //! S3a, complete revoke: a revoke deletes all of its lease's items, in ascending order.
 
-use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Scene};
+use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, Property, Scene};
 
 #[derive(Debug, Default)]
 pub(crate) struct Deletion;
 
-impl Invariant for Deletion {
+impl FactCheck for Deletion {
     wants!(Commit);
 
     fn observe(
@@ -15,7 +15,7 @@ impl Invariant for Deletion {
         _: &Scene<'_>,
         fact: &Fact<'_>,
         checks: &mut Judgements,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Finding> {
         let Fact::Commit { revoked, deletes, difference, .. } = fact else {
             return Ok(());
         };
@@ -30,7 +30,7 @@ impl Invariant for Deletion {
                             "expected lease {id}'s {held} items to be deleted in order, got \
                              a different list of {gone}"
                         );
-                        return Err(Broken::new(Property::S3a, what).about(*id));
+                        return Err(Finding::new(Property::S3a, what).about(*id));
                     }
                 }
                 (_, Some(delete)) => {
@@ -38,30 +38,30 @@ impl Invariant for Deletion {
                         "expected lease {}'s items to stay, but they were deleted",
                         delete.lease
                     );
-                    return Err(Broken::new(Property::S3, what).about(delete.lease));
+                    return Err(Finding::new(Property::S3, what).about(delete.lease));
                 }
                 (Some((id, _)), None) => {
                     let what = format!(
                         "expected the revoke of lease {id} to delete its items, but they remain"
                     );
-                    return Err(Broken::new(Property::S3a, what).about(*id));
+                    return Err(Finding::new(Property::S3a, what).about(*id));
                 }
                 (None, None) => {}
             }
         }
         if revoked.iter().filter(|(_, items)| !items.is_empty()).count() < deletes.len() {
-            return Err(Broken::new(
+            return Err(Finding::new(
                 Property::S3,
                 "expected one range delete per revoke, got more".to_owned(),
             ));
         }
         match difference {
             Some(difference) if difference.is_loss() => {
-                let broken = Broken::new(Property::S3, difference.to_string());
-                Err(broken.about(difference.lease()))
+                let broken = Finding::new(Property::S3, difference.to_string());
+                Err(broken.about_difference(difference))
             }
             Some(_) | None if revoked.is_empty() => Ok(()),
-            Some(_) | None => checks.hold(&[Property::S3, Property::S3a]),
+            Some(_) | None => checks.pass(&[Property::S3, Property::S3a]),
         }
     }
 }
@@ -71,6 +71,7 @@ mod tests {
     use lessor::{Item, LeaseId, RangeDelete};
 
     use super::*;
+    use crate::judge::Broken;
     use crate::judge::invariant::harness::{Checked, History, lease, transaction};
     use crate::model::Difference;
 

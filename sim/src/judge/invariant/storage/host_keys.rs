@@ -2,12 +2,12 @@
 //! failed. At each start, its data matches the host commands and revokes up to the stored index.
 //! Needs the store `redb-keys`, or host commands.
 
-use crate::judge::invariant::{Broken, Fact, Invariant, Judgements, Property, Scene};
+use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, Property, Scene};
 
 #[derive(Debug, Default)]
 pub(crate) struct HostKeys;
 
-impl Invariant for HostKeys {
+impl FactCheck for HostKeys {
     wants!(DataCompared KeysLeft KeysWrong);
 
     fn observe(
@@ -15,19 +15,19 @@ impl Invariant for HostKeys {
         _: &Scene<'_>,
         fact: &Fact<'_>,
         checks: &mut Judgements,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Finding> {
         match fact {
             Fact::KeysWrong { what, lease } => {
                 let what = format!("expected host keys to match the leases, got: {what}");
-                Err(Broken::new(Property::S20, what).about(*lease))
+                Err(Finding::new(Property::S20, what).about(*lease))
             }
             Fact::DataCompared { differs: true } => {
                 let what =
                     "expected the host's data to match its commands and revokes, but it differs";
-                Err(Broken::new(Property::S20, what.to_owned()))
+                Err(Finding::new(Property::S20, what.to_owned()))
             }
             Fact::DataCompared { differs: false } | Fact::KeysLeft { .. } => {
-                checks.hold(&[Property::S20])
+                checks.pass(&[Property::S20])
             }
             _ => Ok(()),
         }

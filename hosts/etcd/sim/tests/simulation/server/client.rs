@@ -5,8 +5,6 @@ use std::time::Duration;
 
 use lessor::MemberId;
 use lessor::driver::Executor;
-use lessor_etcd_sim::describe;
-use lessor_sim::server::Observation;
 
 use crate::server::model::Model;
 use crate::server::profile::{self, Profile};
@@ -62,11 +60,6 @@ impl Client {
             }
         };
         self.executor().timeout(self.until_audit(), forever).await;
-    }
-
-    /// Shows a request in the trace.
-    pub(crate) fn note_call(&self, method: &str, request: &impl prost::Message) {
-        self.process.observe(&Observation::Call(&describe::call(method, request)));
     }
 
     pub(crate) fn profile(&self) -> Profile {

@@ -32,6 +32,7 @@ mod property;
 mod requests;
 mod spec;
 mod store;
+mod text;
 
 const DURATION: Duration = Duration::from_secs(15);
 /// The simulator injects faults in the first two thirds of a run. The audit has the rest and the overtime, and

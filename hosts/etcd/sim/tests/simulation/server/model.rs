@@ -10,6 +10,8 @@ use lessor_etcd::proto::etcdserverpb::MemberListRequest;
 use lessor_etcd::proto::store::Command;
 use lessor_etcd::proto::store::command::Kind;
 use lessor_etcd::{Error, Node, Replica};
+use lessor_etcd_sim::describe;
+use lessor_sim::server::{Machine, Note, NoteKind};
 use prost::Message as _;
 
 use crate::server::checkers::compactor;
@@ -55,6 +57,8 @@ pub(crate) struct Process {
     /// The node that reads during the process's commits.
     pub(crate) probe: Weak<Node>,
     pub(crate) server: Option<Server>,
+    /// The machine through which the model shows its writes in the trace.
+    pub(crate) machine: Weak<Machine>,
     /// The highest revision in the process's KV responses, and the highest term in any of its responses.
     pub(crate) revealed: i64,
     pub(crate) term: u64,
@@ -168,6 +172,7 @@ impl Model {
             has_stopped: false,
             probe,
             server: None,
+            machine: Weak::new(),
             revealed: 0,
             term: 0,
             traffic: Traffic::default(),
@@ -317,9 +322,30 @@ impl Model {
             }
         }
         self.reached.resize(usize::try_from(state.revision() - 1).unwrap(), Instant::now());
+        self.show_change(&state);
         self.states.push(state);
         self.log.push(change.clone());
         Ok(())
+    }
+
+    /// Shows the revisions and the compaction by which `next` follows the latest state.
+    fn show_change(&self, next: &KeySpace) {
+        let Some(machine) = self.processes.iter().find_map(|it| it.machine.upgrade()) else {
+            return;
+        };
+        for revision in self.latest().revision() + 1..=next.revision() {
+            let events = Vec::from_iter(next.events(revision).cloned());
+            machine.note_write(describe::write(revision, &events));
+        }
+        if next.compacted != self.latest().compacted {
+            let text = format!("etcd compacts up to revision {}", next.compacted);
+            machine.note_write(Note {
+                text,
+                kind: NoteKind::Compaction,
+                keys: Vec::new(),
+                leases: Vec::new(),
+            });
+        }
     }
 
     fn check_tenure(&self) -> Result<(), Violation> {

@@ -56,6 +56,8 @@ async fn run(model: Arc<Mutex<Model>>, process: usize, seat: ServerSeat, machine
     let ServerSeat { member: id, mut handle, group, stop, .. } = seat;
     let executor = handle.executor().clone();
     let random = || executor.random();
+    let lent = Arc::new(machine.clone());
+    lock(&model).process_mut(process).machine = Arc::downgrade(&lent);
     let (profile, replica) = {
         let mut model = lock(&model);
         (model.profile(&random), model.process(process).replica.clone())

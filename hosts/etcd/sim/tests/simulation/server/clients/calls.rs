@@ -151,12 +151,6 @@ impl Connection<'_> {
 
     async fn kv(&self, command: Kind, request: impl Future<Output = Outcome>) -> Option<()> {
         let permit = kv::as_read(&command).is_none().then(|| Permit::of(&command));
-        match &command {
-            Kind::Put(put) => self.client.note_call("Put", put),
-            Kind::Txn(txn) => self.client.note_call("Txn", txn),
-            Kind::Compact(compact) => self.client.note_call("Compact", compact),
-            Kind::Publish(_) | Kind::Membership(_) => {}
-        }
         let (call, mut outcome) = self.call(permit, request).await?;
         if let Ok(response) = &mut outcome {
             let revision = revision(split(&mut response.header));

@@ -126,9 +126,6 @@ impl<'a> WatchStream<'a> {
     fn send_request(&self, request_union: Option<RequestUnion>) {
         if let Some(requests) = &self.requests {
             let request = WatchRequest { request_union };
-            if matches!(request.request_union, Some(RequestUnion::CreateRequest(_))) {
-                self.connection.client.note_call("Watch", &request);
-            }
             // If the stream has failed, its responses report that.
             let _ = requests.send(request);
         }

@@ -19,6 +19,7 @@ use tokio::time::Instant;
 use tonic::Status;
 use tonic::body::Body;
 
+use super::notes::Notes;
 use super::reader::{Reader, Sent};
 use super::{Front, Route, body, status};
 use crate::server::program::CLIENT_PORT;
@@ -76,7 +77,9 @@ impl Front {
                 bytes.clear();
             }
         }
-        decode(self.exchange(method, sent, route, timeout, stream::iter([bytes]).boxed()))
+        let notes = self.notes(method);
+        notes.request(&message);
+        decode(notes, self.exchange(method, sent, route, timeout, stream::iter([bytes]).boxed()))
     }
 
     /// A call with a stream of requests, each of which is small.
@@ -88,8 +91,18 @@ impl Front {
         let encoding = self.draw_encoding(method);
         let descriptor = descriptor(method);
         let sent = self.describe(method, descriptor.clone(), encoding, false);
-        let requests = requests.map(move |it| encode(encoding, &descriptor, &it.encode_to_vec()));
-        decode(self.exchange(method, sent, Route::Http2, None, requests.boxed()))
+        let notes = self.notes(method);
+        let of_requests = notes.clone();
+        let requests = requests.map(move |request| {
+            let message = request.encode_to_vec();
+            of_requests.streamed_request(&message);
+            encode(encoding, &descriptor, &message)
+        });
+        decode(notes, self.exchange(method, sent, Route::Http2, None, requests.boxed()))
+    }
+
+    fn notes(&self, method: Method) -> Notes {
+        Notes::new(&self.client, method, self.server.settings.member)
     }
 
     fn draw_encoding(&self, Method(_, json_paths): Method) -> Encoding {
@@ -229,6 +242,8 @@ fn encode(encoding: Encoding, method: &MethodDescriptor, message: &[u8]) -> Vec<
     }
 }
 
-fn decode<R: Message + Default + 'static>(replies: Replies<Bytes>) -> Replies<R> {
+fn decode<R: Message + Default + 'static>(notes: Notes, replies: Replies<Bytes>) -> Replies<R> {
+    let mut notes = notes.into_responses();
+    let replies = replies.inspect(move |reply| notes.response(reply.as_ref()));
     replies.map_ok(|message| R::decode(message).unwrap()).boxed_local()
 }

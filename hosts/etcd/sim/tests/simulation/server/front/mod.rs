@@ -20,6 +20,7 @@ use crate::server::client::Client;
 use crate::server::program::{CLIENT_PORT, METRICS_PORT, Server};
 
 mod call;
+mod notes;
 mod reader;
 mod status;
 

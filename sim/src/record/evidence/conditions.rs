@@ -1,0 +1,81 @@
+//! What lasts for a while, and so explains a failure long after its line in the trace.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use lessor::MemberId;
+
+use crate::judge::{Event, Kind};
+use crate::model::text::moment;
+use crate::record::recorder::of_members;
+
+#[derive(Default)]
+pub(crate) struct Conditions(BTreeMap<Key, (Duration, Condition)>);
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Key {
+    Fault { step: usize },
+    Down(MemberId),
+    Leader,
+}
+
+/// The text before and after the time at which a condition began.
+#[derive(PartialEq, Eq)]
+struct Condition(String, &'static str);
+
+/// Why a cluster cannot commit.
+#[derive(Clone, Copy)]
+pub(crate) enum Leaderless {
+    /// The log will elect a leader if it can.
+    Electing,
+    /// The modelled log has no election timeout.
+    NotElecting,
+    /// The leader runs, but reaches no majority.
+    CutOff(MemberId),
+}
+
+impl Conditions {
+    pub(crate) fn handle_event(&mut self, event: &Event<'_>) {
+        match (&event.kind, event.member) {
+            (&Kind::Ordered { step, fault }, _) if fault.clone().span_mut().is_some() => {
+                let text = format!("{}{} lasts", fault.kind().name(), of_members(fault));
+                self.set(event.now, Key::Fault { step }, Some(Condition(text, "")));
+            }
+            (&Kind::Over { step, .. }, _) => self.set(event.now, Key::Fault { step }, None),
+            (Kind::Down { .. }, Some(member)) => {
+                let text = format!("member {member} is down");
+                self.set(event.now, Key::Down(member), Some(Condition(text, "")));
+            }
+            (Kind::Opened { .. }, Some(member)) => self.set(event.now, Key::Down(member), None),
+            _ => {}
+        }
+    }
+
+    pub(crate) fn set_leaderless(&mut self, now: Duration, why: Option<Leaderless>) {
+        let condition = why.map(|why| match why {
+            Leaderless::Electing => Condition("no leader".to_owned(), ""),
+            Leaderless::NotElecting => Condition(
+                "no leader".to_owned(),
+                "; this log elects one only with `election_timeout`, or in an `elect` step",
+            ),
+            Leaderless::CutOff(leader) => Condition(format!("leader {leader} has no quorum"), ""),
+        });
+        self.set(now, Key::Leader, condition);
+    }
+
+    /// One sentence for each current condition.
+    pub(crate) fn describe(&self) -> Vec<String> {
+        let sentence = |(since, Condition(what, rest)): &(Duration, Condition)| {
+            format!("{what} since {}{rest}", moment(*since))
+        };
+        self.0.values().map(sentence).collect()
+    }
+
+    fn set(&mut self, now: Duration, key: Key, condition: Option<Condition>) {
+        match condition {
+            None => drop(self.0.remove(&key)),
+            Some(new) if self.0.get(&key).is_some_and(|(_, old)| *old == new) => {}
+            Some(new) => drop(self.0.insert(key, (now, new))),
+        }
+    }
+}
