@@ -553,7 +553,6 @@ const ENOUGH_FOR_MARKS: usize = 5_000;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::coverage::Mark;
 
     fn outcome(seed: u64, fingerprint: &str) -> Outcome {
         let verdict = if fingerprint.is_empty() { Verdict::Clean } else { Verdict::Safety };
@@ -642,29 +641,6 @@ mod tests {
         let missing =
             ["the property S19 was never checked", "the mark two-leaders was never reached"];
         assert_eq!(large.vacuous(), missing);
-    }
-
-    /// A campaign that must reach every mark has about 25 seeds of each of these subjects.
-    #[test]
-    fn subjects_reach_the_rare_marks() {
-        const SEEDS: usize = 6;
-        let aims: [(&str, &[Mark]); 3] = [
-            ("overtaking", &[Mark::InstalledInPart]),
-            ("stalls", &[Mark::Stalled, Mark::GuardOutlived, Mark::PrimaryStill]),
-            ("crowds", &[Mark::ThousandLeases, Mark::FullBatch, Mark::Missed]),
-        ];
-        for log in ["modelled", "raft"] {
-            let testbed = Testbed::new().with_log(log).expect("it is built in");
-            for (subject, marks) in aims {
-                let scenarios = (0..ENOUGH_FOR_MARKS as u64).map(|seed| testbed.scenario(seed));
-                let aimed = scenarios.filter(|it| it.story.contains(subject)).take(SEEDS);
-                let reports = Vec::from_iter(aimed.map(|it| testbed.replay(&it)));
-                for mark in marks {
-                    let reached = reports.iter().filter(|it| it.marks[*mark as usize] > 0).count();
-                    assert!(reached >= SEEDS / 3, "{mark:?} on {log}: {reached} of {SEEDS}");
-                }
-            }
-        }
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::{self, Display, Write as _};
 use std::path::{Component, Path, PathBuf};
 
-use super::Tool;
+use super::Called;
 use super::fuzz::{KEPT, TIMELINE, directory, name_of, verdict_line};
 use crate::campaign::seeds::{Outcome, Tally};
 use crate::judge::Situation;
@@ -12,8 +12,16 @@ use crate::record::reach::Cell;
 use crate::scenario::FaultKind;
 use strum::VariantArray as _;
 
+/// Puts its property's name before a fingerprint.
+type Label<'a> = dyn Fn(&str) -> String + 'a;
+
 /// Renders the page. Links to the failures' timelines are relative to `path`.
-pub(super) fn campaign_page(tool: &Tool, tally: &Tally, path: &Path) -> String {
+pub(super) fn campaign_page(
+    called: &Called,
+    label: &Label<'_>,
+    tally: &Tally,
+    path: &Path,
+) -> String {
     let verdict = tally.verdict().word();
     let line = verdict_line(tally);
     let line = line.trim().split_once(": ").map_or(line.as_str(), |(_, rest)| rest);
@@ -26,7 +34,7 @@ pub(super) fn campaign_page(tool: &Tool, tally: &Tally, path: &Path) -> String {
          <h1><span class=\"{class}\">{verdict}</span> {}</h1>\n",
         escaped(line),
     );
-    failures(&mut page, tool, tally, path);
+    failures(&mut page, called, label, tally, path);
     growth(&mut page, tally);
     let faults = tally.faults.iter().map(|(kind, injected)| {
         let words = format!("{} of {}", injected.effective, injected.ordered);
@@ -34,7 +42,7 @@ pub(super) fn campaign_page(tool: &Tool, tally: &Tally, path: &Path) -> String {
     });
     bars(&mut page, "Effective faults, of those injected", faults);
     counts(&mut page, "Marks, the rarest first (logarithmic scale)", &tally.marks);
-    let checks = tally.judged.iter().map(|(id, count)| (tool.label(id), *count)).collect();
+    let checks = tally.judged.iter().map(|(id, count)| (label(id), *count)).collect();
     counts(&mut page, "Checks per property (logarithmic scale)", &checks);
     matrix(&mut page, tally);
     let mut slowest: Vec<&Outcome> = tally.seeds.iter().collect();
@@ -53,8 +61,7 @@ pub(super) fn campaign_page(tool: &Tool, tally: &Tally, path: &Path) -> String {
     page
 }
 
-fn failures(page: &mut String, tool: &Tool, tally: &Tally, path: &Path) {
-    let called = &tool.called;
+fn failures(page: &mut String, called: &Called, label: &Label<'_>, tally: &Tally, path: &Path) {
     let failures = tally.failures();
     if failures.is_empty() {
         return;
@@ -80,7 +87,7 @@ fn failures(page: &mut String, tool: &Tool, tally: &Tally, path: &Path) {
             "<section><h3>{} in {} of {} seeds</h3>\n<p>{}</p>\n\
              <p>seeds {}{more}; the first ones have a timeline</p>\n\
              <pre>{command} replay {name}\n{command} shrink {name}\n{command} why {name}</pre></section>\n",
-            escaped(&tool.label(fingerprint)),
+            escaped(&label(fingerprint)),
             outcomes.len(),
             tally.seeds.len(),
             escaped(first.findings.first().map_or("", String::as_str)),
@@ -237,8 +244,10 @@ mod tests {
 
     #[test]
     fn page_lists_failures_offline() {
-        let mut tool = Tool::of(crate::host::Testbed::new().called("cargo sim"));
-        let page = campaign_page(&tool, &tally(), Path::new("reports/today/page.html"));
+        let mut called =
+            Called { command: "cargo sim".to_owned(), debug_command: None, arguments: Vec::new() };
+        let label = |id: &str| format!("TTL guarantee ({id})");
+        let page = campaign_page(&called, &label, &tally(), Path::new("reports/today/page.html"));
         for part in [
             "TTL guarantee (S2) in 1 of 3 seeds",
             "timeline.html\">5</a>; the",
@@ -252,8 +261,8 @@ mod tests {
             assert!(page.contains(part), "{part} is not in {page}");
         }
         assert!(!page.contains("http:") && !page.contains("<script"));
-        tool.called.arguments = ["--log", "raft"].map(ToOwned::to_owned).to_vec();
-        let page = campaign_page(&tool, &tally(), Path::new("page.html"));
+        called.arguments = ["--log", "raft"].map(ToOwned::to_owned).to_vec();
+        let page = campaign_page(&called, &label, &tally(), Path::new("page.html"));
         assert!(page.contains("cargo sim replay 5 --log raft\n"), "{page}");
     }
 

@@ -128,7 +128,9 @@ pub(crate) fn run(tool: &Tool, args: &FuzzArgs) -> u8 {
     let code = if interrupt.is_requested() { INTERRUPTED } else { tally.verdict().code() };
     let code = match &args.html {
         None => code,
-        Some(path) => html.write(code, &campaign_page(tool, &tally, path)),
+        Some(path) => {
+            html.write(code, &campaign_page(&tool.called, &|id| tool.label(id), &tally, path))
+        }
     };
     show(tool, &tally, target, code)
 }

@@ -338,7 +338,10 @@ impl Testbed {
     /// # Errors
     ///
     /// The registered names, if `name` is not among them.
-    pub(crate) fn with_log(mut self, name: &str) -> Result<Self, String> {
+    ///
+    /// Only for the simulator's own tests; not a stable API.
+    #[doc(hidden)]
+    pub fn with_log(mut self, name: &str) -> Result<Self, String> {
         let known = PartName::new(name).filter(|name| self.logs.contains_key(name));
         self.log = Some(known.ok_or_else(|| names(&self.logs).join(", "))?);
         self.arguments = vec!["--log".to_owned(), name.to_owned()];

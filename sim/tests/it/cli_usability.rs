@@ -16,7 +16,7 @@ fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("sim is in the workspace")
 }
 
-fn command<A: AsRef<OsStr>>(arguments: &[A]) -> Command {
+pub(crate) fn command<A: AsRef<OsStr>>(arguments: &[A]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_lessor-sim"));
     // As `cargo sim` sets it.
     command.env("CARGO_PKG_NAME", "lessor-sim");
@@ -25,11 +25,11 @@ fn command<A: AsRef<OsStr>>(arguments: &[A]) -> Command {
 }
 
 /// The exit code, the standard output and the standard error.
-fn sim<A: AsRef<OsStr>>(arguments: &[A]) -> (i32, String, String) {
+pub(crate) fn sim<A: AsRef<OsStr>>(arguments: &[A]) -> (i32, String, String) {
     printed(command(arguments).output().expect("the simulator runs"))
 }
 
-fn printed(output: Output) -> (i32, String, String) {
+pub(crate) fn printed(output: Output) -> (i32, String, String) {
     let text = |bytes| String::from_utf8(bytes).expect("it writes UTF-8");
     let code = output.status.code().expect("it was not killed");
     (code, text(output.stdout), text(output.stderr))
@@ -53,7 +53,7 @@ fn json(text: &str) -> serde_json::Value {
 }
 
 /// A temporary directory with one file.
-fn file(name: &str, text: &str) -> (TempDir, String) {
+pub(crate) fn file(name: &str, text: &str) -> (TempDir, String) {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join(name);
     fs::write(&path, text).expect("it is written");

@@ -303,7 +303,8 @@ fn canary_response_before_commit() {
     let events = testbed.events(&scenario(STORY), &report);
     let lines = report.causes(&events, 30);
     let at = report.violations[0].at;
-    assert!(lines.len() < report.relevant(30).len(), "{lines:#?}");
+    let relevant = report.relevant(30);
+    assert!(lines.iter().all(|line| relevant.contains(line)), "{lines:#?} {relevant:#?}");
     assert!(lines.iter().any(|line| line.words.starts_with("revoke lease 9")), "{lines:#?}");
     let other = lessor::LeaseId::new(7).expect("not 0");
     assert!(lines.iter().all(|line| line.at <= at && !line.names(other)), "{lines:#?}");

@@ -2,10 +2,14 @@
 
 use std::time::Duration;
 
+use lessor::{
+    Checkpoint, Command, Config, Instant, LeaseId, LeaseRecord, LogIndex, Member, MemberInput,
+    Output, Proposal, Role, StateAt, Term, Ttl,
+};
 use lessor_sim::campaign::bank::Figures;
 use lessor_sim::campaign::seeds::fingerprint;
-use lessor_sim::record::trace::{Line, Trace, folded};
-use lessor_spec::{Clause, Deviation};
+use lessor_sim::record::trace::{Line, folded};
+use lessor_spec::{Clause, Deviation, Specification};
 
 use crate::events::with_lies;
 
@@ -33,49 +37,36 @@ fn deviation_leads_with_what_happened() {
 }
 
 #[test]
-fn rare_lines_outlast_frequent_ones() {
-    let mut report = with_lies("8s");
-    report.violations[0].what = "item job is gone".into();
-    report.trace = Trace::default();
-    let rare = [
-        ("fault", "is paused"),
-        ("apply", "#2 grant lease 7"),
-        ("apply", "#3 attach job to lease 8"),
-        ("client", "a: Put with lease 7 at member-1: breaks: reset"),
-    ];
-    let frequent = [
-        ("role", "demoted"),
-        ("apply", "#4 grant lease 77"),
-        ("client", "a: Put with lease 7 at member-1: sent"),
-        ("client", "a: LeaseKeepAlive lease 7 at member-1: TTL 9"),
-    ];
-    for (kind, words) in rare.into_iter().chain(frequent.repeat(100)) {
-        report.trace.show(Line { at: Duration::ZERO, member: None, kind, words: words.into() });
-    }
-    let shown: Vec<_> = report.relevant(40).iter().map(|line| (line.kind, &*line.words)).collect();
-    assert!(shown.starts_with(&rare) && !shown.contains(&frequent[1]), "{shown:?}");
-    assert_eq!(shown.iter().filter(|line| **line == frequent[3]).count(), 1);
+fn undue_checkpoint_breaks_the_clause_of_proposals() {
+    let (mut specification, member) = leader_of_one_lease();
+    let checkpoints = vec![Checkpoint { id: LEASE, remaining: Some(Ttl::from_secs(4)) }];
+    let command = Command::Checkpoint { checkpoints };
+    let undue = Output::Propose(Proposal { term: Term(1), sequence: 1, command });
+    let outputs = member.outputs().chain([&undue]);
+    let deviation = specification.seen(&member, outputs, member.poll_timeout()).unwrap_err();
+    assert_eq!((deviation.clause, deviation.lease), (Clause::Proposal, Some(LEASE)), "{deviation}");
 }
 
-#[test]
-fn missing_timer_names_its_work() {
-    use lessor::{
-        Config, Instant, LeaseId, LeaseRecord, LogIndex, Member, MemberInput, Role, StateAt, Term,
-        Ttl,
-    };
+const LEASE: LeaseId = LeaseId::new(7).unwrap();
 
+/// A member that has just been elected, and its specification, which has yet to see the outputs.
+fn leader_of_one_lease() -> (Specification, Member) {
     let config = Config::default();
     let mut state = StateAt::default();
-    let id = LeaseId::new(7).unwrap();
-    let ttl = Ttl::from_secs(5);
-    state.snapshot.leases.push(LeaseRecord { id, ttl, remaining: None });
-    let mut specification = lessor_spec::Specification::new(&config, &state);
+    state.snapshot.leases.push(LeaseRecord { id: LEASE, ttl: Ttl::from_secs(5), remaining: None });
+    let mut specification = Specification::new(&config, &state);
     let mut member = Member::new(&config, &state).unwrap();
     let leads = MemberInput::Role(Role::Leader { term: Term(1), barrier: LogIndex(0) });
     specification.input(Instant::ZERO, &leads);
     member.handle_input(Instant::ZERO, leads).unwrap();
+    (specification, member)
+}
+
+#[test]
+fn missing_timer_names_its_work() {
+    let (mut specification, member) = leader_of_one_lease();
     let deviation = specification.seen(&member, member.outputs(), None).unwrap_err();
-    assert_eq!((&*deviation.came, deviation.lease), ("the member set no timer", Some(id)));
+    assert_eq!((&*deviation.came, deviation.lease), ("the member set no timer", Some(LEASE)));
     assert!(deviation.expected.ends_with("from now, for the expiry of lease 7"), "{deviation}");
 }
 

@@ -26,6 +26,8 @@ mod custom_store;
 mod custom_tokio;
 #[cfg(madsim)]
 mod events;
+#[cfg(madsim)]
+mod evidence;
 mod failure_text;
 mod guard;
 #[cfg(madsim)]
@@ -46,6 +48,8 @@ mod recording;
 mod scenarios;
 #[cfg(madsim)]
 mod shrink;
+#[cfg(madsim)]
+mod subjects;
 #[cfg(madsim)]
 mod timeline;
 #[cfg(madsim)]

@@ -14,7 +14,9 @@ use lessor_sim::record::picture::picture;
 use lessor_sim::record::report::Verdict;
 use lessor_sim::scenario::Scenario;
 
+use crate::cli_usability::{file, sim};
 use crate::events::with_lies;
+use crate::evidence::demoted;
 
 /// The events of a scenario, and whether it failed.
 fn events(testbed: &Testbed, text: &str) -> (String, bool) {
@@ -122,6 +124,13 @@ fn timeline_passes_browser_self_test() {
             assert!(result.ends_with("SELFTEST PASSED"), "{name} {size} {link}: {result}");
         }
     }
+    let (directory, failing) = file("demoted.toml", &demoted());
+    let page = directory.path().join("run.html");
+    sim(&["replay", &failing, "--html", page.to_str().expect("a path in UTF-8")]);
+    let page = fs::read_to_string(page).expect("it was written");
+    let result = self_test(&browser, &page, "1280,720", "&theme=light");
+    assert!(result.contains("ok the story has all of the evidence"), "{result}");
+    assert!(result.ends_with("SELFTEST PASSED"), "{result}");
     // `.ci/run` prints this report.
     let report = Path::new(env!("CARGO_TARGET_TMPDIR")).join("picture.txt");
     fs::write(report, tried_all).expect("the directory is writable");

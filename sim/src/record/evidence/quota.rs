@@ -73,6 +73,7 @@ struct Quotas<'a> {
     after_faults: BTreeSet<usize>,
     /// Whether the failure is about particular leases, keys or entries.
     has_data: bool,
+    has_clients: bool,
     /// Whether it may be due to any client, because no member is at fault and the checker has named no call.
     is_of_all_clients: bool,
 }
@@ -100,6 +101,7 @@ impl<'a> Quotas<'a> {
             local_faults: 0,
             after_faults: after_faults.collect(),
             has_data,
+            has_clients: lines.iter().any(|(_, note)| note.tag.client.is_some()),
             is_of_all_clients,
         }
     }
@@ -190,7 +192,10 @@ impl<'a> Quotas<'a> {
                 groups.push((Group::Client(client), if is_at_fault { 8 } else { 3 }));
             }
         }
-        if self.is_of_all_clients {
+        // An application's client has lines of its own for the requests that it makes.
+        if self.is_of_all_clients
+            && (client.is_some() || note.tag.call.is_none() || !self.has_clients)
+        {
             groups.push((Group::Clients(topic), clients_quota(topic)));
             if is_step && (1..=4).contains(&self.faults) {
                 groups.push((Group::Interrupted { faults: self.faults }, 2));

@@ -11,6 +11,8 @@ use lessor_sim::scenario::Scenario;
 use lessor_sim::{Client, ClientError, Failure, Simulation};
 
 mod connections;
+#[cfg(target_os = "linux")]
+mod debugger;
 mod environment;
 #[cfg(target_os = "linux")]
 mod isolation;
@@ -89,9 +91,13 @@ fn failure_is_shrunk_saved_and_replayed() {
     // One step waits for a leader.
     assert!(Scenario::load(failure.scenario().unwrap()).unwrap().steps.len() <= 3, "{failure}");
     assert!(failure.timeline().unwrap().exists());
-    for part in
-        ["writing token=#", r"it'\''s ", "cargo test", "--exact application::failure_is_shrunk"]
-    {
+    for part in [
+        "writing token=#",
+        r"it'\''s ",
+        "cargo test",
+        "--profile sim-debug",
+        "--exact application::failure_is_shrunk",
+    ] {
         assert!(failure.to_string().contains(part), "{part}: {failure}");
     }
     let again = ledger(directory.path(), false).seeds(0..0).try_run().unwrap_err();

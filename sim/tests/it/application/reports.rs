@@ -72,7 +72,7 @@ fn failure_shows_fault_and_expiry() {
     let failure = replay(simulation, &[("5s", "action = 'pause', lasts = '7s'")]).unwrap_err();
     let text = failure.to_string();
     assert!(text.contains("a: paused") && text.contains("expired: "), "{text}");
-    assert!(!text.contains("renewed"), "{text}");
+    assert!(text.matches("renewed").count() <= 1, "{text}");
 }
 
 #[test]

@@ -76,6 +76,14 @@ fn service(on_expiry: OnExpiry, renews: u32) -> Simulation<()> {
 }
 
 #[test]
+fn repeated_renews_of_a_dead_lease_are_one_line() {
+    let simulation = service(OnExpiry::RenewAgain, u32::MAX).deny_warnings();
+    let text = replay(simulation, PAUSE).unwrap_err().to_string();
+    let lines = Vec::from_iter(text.lines().filter(|line| line.contains("member-1: TTL 0")));
+    assert!(matches!(lines[..], [line] if line.contains(" times until ")), "{text}");
+}
+
+#[test]
 fn dead_lease() {
     assert_warns(
         service(OnExpiry::RenewAgain, u32::MAX),

@@ -42,7 +42,9 @@ mod tests {
 
     #[test]
     fn canary_exit_on_healthy_disk() {
-        let id = |exit: Exit<'_>| Some(exit.check().err()?.id).filter(|id| !is_disabled(id));
+        let id = |exit: Exit<'_>| {
+            Some(exit.check().err()?.id.into_string()).filter(|id| !is_disabled(id))
+        };
         let failures = DiskFailures::default();
         let exit = Exit {
             error: "no",

@@ -116,7 +116,7 @@ mod tests {
     }
 
     fn id(result: Result<(), Finding>) -> Option<String> {
-        Some(result.err()?.id).filter(|id| !is_disabled(id))
+        Some(result.err()?.id.into_string()).filter(|id| !is_disabled(id))
     }
 
     #[test]

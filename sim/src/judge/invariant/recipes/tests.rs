@@ -202,6 +202,19 @@ fn only_cancelled_waiter_is_overtaken() {
 }
 
 #[test]
+fn equal_calls_of_one_session_differ_in_the_message() {
+    let mut run = Run::<locks::Fairness>::new();
+    let first = run.begin(1, Method::Lock(lock()));
+    run.queued(first);
+    let second = run.begin(1, Method::Lock(lock()));
+    assert!(run.returns(second, &Acquired(LogIndex(2))));
+    run.assert_names(&[
+        "[call 3, begun at 2.000], which was queued first",
+        "[call 4, begun at 2.000]: acquired",
+    ]);
+}
+
+#[test]
 fn no_leader_needs_vacancy() {
     for method in [Method::Leader, Method::Observe] {
         let mut run = Run::<CurrentLeader>::new();

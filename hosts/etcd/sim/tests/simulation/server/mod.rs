@@ -29,6 +29,7 @@ mod model;
 mod profile;
 mod program;
 mod property;
+mod report;
 mod requests;
 mod spec;
 mod store;
