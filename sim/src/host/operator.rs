@@ -94,7 +94,9 @@ impl Operator {
         };
         let journal = self.shared.world().disk(member).copy_journal();
         let report = |what| {
-            self.shared.update(|world| world.report_violation(Finding::new(Property::S4d, what)));
+            self.shared.update(|world| {
+                world.report_violation(Finding::new(Property::S4d, what).of(member))
+            });
         };
         if let Some(edit) = edit_log {
             disk.put_back(&copy);

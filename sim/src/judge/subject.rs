@@ -22,6 +22,8 @@ pub(crate) enum Subject {
     Event(Duration),
     /// The last call of the client that is also a subject.
     LastCall,
+    /// Any client of an application.
+    AllClients,
 }
 
 /// The mechanism that a trace line belongs to.
@@ -33,6 +35,7 @@ pub(crate) enum Topic {
     Setup,
     /// A fault, or an operator's action.
     Fault,
+    FaultEnd,
     /// An election, a promotion or a demotion.
     Leadership,
     /// A member's restart or exit.

@@ -13,7 +13,7 @@ use crate::record::events;
 use crate::record::evidence::Evidence;
 use crate::record::reach::Reach;
 use crate::record::source_path::portable;
-use crate::record::trace::{Focus, Line, Trace, shortened};
+use crate::record::trace::{Focus, Line, Trace, with_short_words};
 
 /// The result of one replay: violations, statistics and the trace.
 #[derive(Clone, Debug)]
@@ -268,17 +268,8 @@ fn last(mut lines: Vec<&Line>, most: usize) -> Vec<&Line> {
     lines.split_off(lines.len().saturating_sub(most))
 }
 
-/// Truncates long words, such as keys, to keep a sentence readable.
-fn with_short_words(sentence: &str) -> String {
-    let words = sentence.split(' ').map(|word| shortened(word, LONGEST_WORD));
-    words.collect::<Vec<_>>().join(" ")
-}
-
 /// The property whose check count shows that liveness was checked. It is counted once in each such run, on any host.
 pub(crate) const LIVENESS_MARKER: Property = Property::L6;
-
-/// The maximum length of a word in a finding, in characters.
-const LONGEST_WORD: usize = 100;
 
 #[cfg(test)]
 mod tests {

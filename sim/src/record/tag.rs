@@ -13,6 +13,7 @@ use crate::env::raft::{Message, Note};
 use crate::judge::oracle::Oracle;
 use crate::judge::{Event, GuardNews, Kind, Subject, Topic};
 use crate::model::text;
+use crate::scenario::Fault;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Tag {
@@ -76,9 +77,8 @@ impl Tag {
             Kind::Forwarded { request, .. } => Self::of_request(Topic::Request, request),
             Kind::Disk(Noted::Write { .. } | Noted::Length { .. }) => Topic::DiskWrite.into(),
             Kind::Disk(_) => Topic::Disk.into(),
-            Kind::Fault { fault, .. } | Kind::Over { fault, .. } => {
-                Self::new(Topic::Fault, fault.members().into_iter().map(Subject::Member))
-            }
+            Kind::Fault { fault, .. } => Self::of_fault(Topic::Fault, fault),
+            Kind::Over { fault, .. } => Self::of_fault(Topic::FaultEnd, fault),
             Kind::KeysLeft { .. } => Topic::Commit.into(),
             Kind::Asked { call, request, .. } => Self::of_call(call, request, CallStage::Sent),
             Kind::Answered { call, request, answer, .. } => Self::of_answer(call, request, answer),
@@ -124,6 +124,10 @@ impl Tag {
         Self::new(topic, leases.chain(items.iter().map(Subject::item)).chain(more.to_vec()))
     }
 
+    fn of_fault(topic: Topic, fault: &Fault) -> Self {
+        Self::new(topic, fault.members().into_iter().map(Subject::Member))
+    }
+
     fn of_note(note: &Note) -> Self {
         match note {
             Note::Lost { proposal, .. } | Note::Fenced { proposal, .. } => {
@@ -131,6 +135,7 @@ impl Tag {
             }
             Note::Overwritten { .. } => Topic::Loss.into(),
             Note::Installed { .. } => Topic::Snapshot.into(),
+            Note::NotElected { .. } => Topic::Vote.into(),
             _ => Topic::Leadership.into(),
         }
     }

@@ -309,7 +309,7 @@ pub(super) struct Run<'a> {
 impl Run<'_> {
     /// The text without the columns of time, member and kind.
     pub(super) fn text(&self) -> String {
-        shortened(&self.line.words, LONGEST_LINE) + &self.suffix()
+        excerpt(&self.line.words) + &self.suffix()
     }
 
     fn suffix(&self) -> String {
@@ -322,7 +322,7 @@ impl Run<'_> {
 
 impl fmt::Display for Run<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}{}", shortened(&self.line.to_string(), LONGEST_LINE), self.suffix())
+        write!(f, "{}{}", excerpt(&self.line.to_string()), self.suffix())
     }
 }
 
@@ -363,6 +363,15 @@ const RETRIED: [&str; 6] =
     ["not primary", "unknown", "no member", "timed out", "request lost", "response lost"];
 const LONGEST_BACKOFF: Duration = Duration::from_secs(3);
 
+/// Truncates long words, such as keys, so that what follows them fits into a line.
+pub(super) fn with_short_words(sentence: &str) -> String {
+    Vec::from_iter(sentence.split(' ').map(|word| shortened(word, LONGEST_WORD))).join(" ")
+}
+
+fn excerpt(line: &str) -> String {
+    shortened(&with_short_words(line), LONGEST_LINE)
+}
+
 /// Truncates text to `longest` characters. Keys may have thousands.
 pub(crate) fn shortened(text: &str, longest: usize) -> String {
     match text.char_indices().nth(longest) {
@@ -373,6 +382,8 @@ pub(crate) fn shortened(text: &str, longest: usize) -> String {
 
 /// The maximum length of a displayed line, in characters.
 const LONGEST_LINE: usize = 240;
+/// The maximum length of a displayed word, in characters.
+const LONGEST_WORD: usize = 100;
 
 #[cfg(test)]
 mod tests {

@@ -5,7 +5,7 @@ use super::trigger::{RoleFilter, TriggerSpec};
 use super::{Need, PartName, Script, Span, write};
 
 impl Script {
-    /// Returns the opening lines of the trace, which describe the settings and the triggers.
+    /// Returns the opening lines of the trace, which describe the settings.
     pub(crate) fn summary(&self) -> Vec<String> {
         let Self { members, log_name, store, host, deployment, .. } = self;
         let traits = [
@@ -33,6 +33,12 @@ impl Script {
         let knobs =
             Vec::from_iter(deployment.knobs.iter().map(|(name, it)| format!("{name} {it}")));
         lines.extend((!knobs.is_empty()).then(|| format!("knobs: {}", knobs.join(", "))));
+        lines
+    }
+
+    /// Returns the lines that follow the [summary](Self::summary), one for each trigger.
+    pub(crate) fn describe_triggers(&self) -> Vec<String> {
+        let mut lines = Vec::new();
         for step in &self.steps {
             if let Some(Operation {
                 member,

@@ -269,7 +269,7 @@ impl<S: Debug + Send + 'static> Simulation<S> {
     pub fn property(
         mut self,
         name: &str,
-        violation: impl Fn(&S) -> Option<String> + Send + Sync + 'static,
+        violation: impl Fn(&S) -> Option<crate::server::Note> + Send + Sync + 'static,
     ) -> Self {
         let violation = Arc::new(violation);
         let explain = Some(violation.clone() as _);

@@ -105,9 +105,14 @@ impl World {
             levels: Levels::default(),
             observers: Observers::new(scenario),
         };
-        for words in scenario.summary() {
-            let line = Line { at: Duration::ZERO, member: None, kind: "setup", words };
-            world.observers.recorder_mut().show(line, Topic::Setup.into());
+        // What a trigger injects has lines of its own.
+        for (lines, topic) in
+            [(scenario.summary(), Topic::Setup), (scenario.describe_triggers(), Topic::Routine)]
+        {
+            for words in lines {
+                let line = Line { at: Duration::ZERO, member: None, kind: "setup", words };
+                world.observers.recorder_mut().show(line, topic.into());
+            }
         }
         world.plan_scenario();
         for member in world.members() {

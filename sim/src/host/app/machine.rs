@@ -117,6 +117,16 @@ impl Host {
         );
     }
 
+    /// Like [`note`](Self::note), for a write that the host has acknowledged.
+    pub fn note_write(&self, text: &str) {
+        self.operator.shared.world().client_note_about(
+            self.client,
+            "call",
+            text,
+            Topic::Write.into(),
+        );
+    }
+
     /// Partitions this host from the others for `lasts`. Their bytes are delayed, not lost.
     pub fn isolate(&self, lasts: Duration) {
         self.operator.shared.update(|world| world.isolate_host(self.client, lasts));

@@ -90,6 +90,12 @@ pub enum NoteKind {
 }
 
 impl Note {
+    /// A line about no particular key or lease.
+    #[must_use]
+    pub fn new(kind: NoteKind, text: String) -> Self {
+        Self { text, kind, keys: Vec::new(), leases: Vec::new() }
+    }
+
     pub(super) fn tag(&self) -> Tag {
         let topic = match self.kind {
             NoteKind::Call => Topic::Call,
@@ -98,8 +104,12 @@ impl Note {
             NoteKind::Write => Topic::Write,
             NoteKind::Compaction => Topic::Compaction,
         };
+        Tag::new(topic, self.subjects())
+    }
+
+    pub(super) fn subjects(&self) -> impl Iterator<Item = Subject> {
         let leases = self.leases.iter().copied().map(Subject::Lease);
-        Tag::new(topic, leases.chain(self.keys.iter().cloned().map(Subject::Keys)))
+        leases.chain(self.keys.iter().cloned().map(Subject::Keys))
     }
 }
 

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, TryLockError};
 use std::time::Duration;
 
+use super::monitor::Note;
 use crate::host::{Shared, lock};
 use crate::judge::{Finding, Subject};
 use crate::record::trace::shortened;
@@ -75,7 +76,7 @@ pub(crate) struct Condition<S> {
     pub(crate) explain: Option<Arc<Explain<S>>>,
 }
 
-type Explain<S> = dyn Fn(&S) -> Option<String> + Send + Sync;
+type Explain<S> = dyn Fn(&S) -> Option<Note> + Send + Sync;
 type Predicate<S> = dyn Fn(&S, &RunStatus) -> bool + Send + Sync;
 
 /// When a condition must hold.
@@ -162,15 +163,16 @@ impl<S: Debug> RunState<S> {
                 let client =
                     client.map(|it| Subject::Client(shared.world().clients.name(it).to_owned()));
                 // A condition that explains itself has checked a response.
-                let call = explained.is_some().then_some(Subject::LastCall);
+                let named =
+                    explained.iter().flat_map(|note| note.subjects().chain([Subject::LastCall]));
                 let finding = Finding {
                     id: format!("A{number}").into(),
                     title: name.as_str().into(),
-                    subjects: client.into_iter().chain(call).collect(),
+                    subjects: client.into_iter().chain(named).collect(),
                     is_liveness: matches!(when, When::AtTheEnd),
                     message: explained.map_or_else(
                         || format!("the invariant does not hold for {}", state()),
-                        |text| shortened(&text, 2_000),
+                        |note| shortened(&note.text, 2_000),
                     ),
                     member: None,
                     lease: None,

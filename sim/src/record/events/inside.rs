@@ -202,7 +202,9 @@ impl EventLog {
             self.of(member).deadlines.changed(lessor, Some(&shown))
         };
         for (lease, known, gone) in changed {
-            let left = known.due.filter(|_| !gone).map(|due| at.until(due));
+            let left = known.due.filter(|_| !gone).map(|due| {
+                at.of.map_or(due.saturating_since(at.clock), |clock| clock.until(at.now, due))
+            });
             let why = match why {
                 _ if gone => "end",
                 "time" if renewing.contains(&lease) => "renew",
@@ -216,7 +218,7 @@ impl EventLog {
                 why,
             };
             let n = self.push(at, cause, body);
-            let text = match left {
+            let text = match known.due.filter(|_| !gone).map(|due| due.saturating_since(at.clock)) {
                 Some(left) => format!("lease {lease} has {} left ({why})", text::span(left)),
                 None if was_primary && !gone => format!("lease {lease} has no deadline ({why})"),
                 None => continue,
@@ -230,7 +232,10 @@ impl EventLog {
         let is_new = std::mem::replace(&mut self.of(member).timer, timer) != timer;
         if is_new && self.shows_inside(Some(member)) {
             let text = match timer {
-                Some(due) => format!("sets its timer to fire in {}", text::span(at.until(due))),
+                Some(due) => format!(
+                    "sets its timer to fire in {}",
+                    text::span(due.saturating_since(at.clock))
+                ),
                 None => "clears its timer".to_owned(),
             };
             self.logged.changes.push(("timer", text, Topic::Timer.into(), None));

@@ -539,13 +539,6 @@ struct At {
     line: Option<usize>,
 }
 
-impl At {
-    /// The virtual time until the member's clock reads `due`.
-    fn until(&self, due: Instant) -> Duration {
-        self.of.map_or(due.saturating_since(self.clock), |clock| clock.until(self.now, due))
-    }
-}
-
 /// The ID of a proposal.
 fn id_of((term, sequence): (u64, u64)) -> String {
     format!("{term}.{sequence}")

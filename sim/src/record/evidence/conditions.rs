@@ -10,7 +10,11 @@ use crate::model::text::moment;
 use crate::record::recorder::of_members;
 
 #[derive(Default)]
-pub(crate) struct Conditions(BTreeMap<Key, (Duration, Condition)>);
+pub(crate) struct Conditions {
+    current: BTreeMap<Key, (Duration, Condition)>,
+    /// The step of the fault that is being injected, and the text of its effect.
+    injecting: Option<(usize, String)>,
+}
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Key {
@@ -21,7 +25,7 @@ enum Key {
 
 /// The text before and after the time at which a condition began.
 #[derive(PartialEq, Eq)]
-struct Condition(String, &'static str);
+struct Condition(String, String);
 
 /// Why a cluster cannot commit.
 #[derive(Clone, Copy)]
@@ -37,14 +41,22 @@ pub(crate) enum Leaderless {
 impl Conditions {
     pub(crate) fn handle_event(&mut self, event: &Event<'_>) {
         match (&event.kind, event.member) {
-            (&Kind::Ordered { step, fault }, _) if fault.clone().span_mut().is_some() => {
-                let text = format!("{}{} lasts", fault.kind().name(), of_members(fault));
-                self.set(event.now, Key::Fault { step }, Some(Condition(text, "")));
+            (&Kind::Ordered { step, .. }, _) => self.injecting = Some((step, String::new())),
+            (Kind::Fault { words, .. }, _) => {
+                self.injecting.iter_mut().for_each(|(_, effect)| *effect = format!(": {words}"));
+            }
+            (&Kind::Struck { fault, .. }, _) => {
+                let is_lasting = fault.clone().span_mut().is_some();
+                let Some((step, effect)) = self.injecting.take().filter(|_| is_lasting) else {
+                    return;
+                };
+                let text = format!("{}{} has lasted", fault.kind().name(), of_members(fault));
+                self.set(event.now, Key::Fault { step }, Some(Condition(text, effect)));
             }
             (&Kind::Over { step, .. }, _) => self.set(event.now, Key::Fault { step }, None),
             (Kind::Down { .. }, Some(member)) => {
                 let text = format!("member {member} is down");
-                self.set(event.now, Key::Down(member), Some(Condition(text, "")));
+                self.set(event.now, Key::Down(member), Some(Condition(text, String::new())));
             }
             (Kind::Opened { .. }, Some(member)) => self.set(event.now, Key::Down(member), None),
             _ => {}
@@ -53,12 +65,15 @@ impl Conditions {
 
     pub(crate) fn set_leaderless(&mut self, now: Duration, why: Option<Leaderless>) {
         let condition = why.map(|why| match why {
-            Leaderless::Electing => Condition("no leader".to_owned(), ""),
+            Leaderless::Electing => Condition("no leader".to_owned(), String::new()),
             Leaderless::NotElecting => Condition(
                 "no leader".to_owned(),
-                "; this log elects one only with `election_timeout`, or in an `elect` step",
+                "; this log elects one only with `election_timeout`, or in an `elect` step"
+                    .to_owned(),
             ),
-            Leaderless::CutOff(leader) => Condition(format!("leader {leader} has no quorum"), ""),
+            Leaderless::CutOff(leader) => {
+                Condition(format!("leader {leader} has no quorum"), String::new())
+            }
         });
         self.set(now, Key::Leader, condition);
     }
@@ -68,14 +83,14 @@ impl Conditions {
         let sentence = |(since, Condition(what, rest)): &(Duration, Condition)| {
             format!("{what} since {}{rest}", moment(*since))
         };
-        self.0.values().map(sentence).collect()
+        self.current.values().map(sentence).collect()
     }
 
     fn set(&mut self, now: Duration, key: Key, condition: Option<Condition>) {
         match condition {
-            None => drop(self.0.remove(&key)),
-            Some(new) if self.0.get(&key).is_some_and(|(_, old)| *old == new) => {}
-            Some(new) => drop(self.0.insert(key, (now, new))),
+            None => drop(self.current.remove(&key)),
+            Some(new) if self.current.get(&key).is_some_and(|(_, old)| *old == new) => {}
+            Some(new) => drop(self.current.insert(key, (now, new))),
         }
     }
 }

@@ -25,8 +25,10 @@ pub(super) fn fold(lines: &[Annotated<'_>], apart: &BTreeSet<usize>) -> Vec<Repe
         let single = Repeat { first: position, last: position, count: 1 };
         let tag = &note.tag;
         // The order of these lines among the others is what they tell.
-        let is_turn =
-            matches!(tag.topic, Topic::Fault | Topic::Leadership | Topic::Process | Topic::Role);
+        let is_turn = matches!(
+            tag.topic,
+            Topic::Fault | Topic::Leadership | Topic::Process | Topic::Role | Topic::Operation
+        );
         if is_turn || apart.contains(&position) {
             singles.push(single);
             continue;

@@ -105,7 +105,9 @@ impl Failure {
     fn with_last_call(mut self, lines: &[Annotated<'_>]) -> Self {
         if !self.subjects.iter().any(Subject::is_data) {
             let mut own = lines.iter().filter(|(_, note)| self.is_of_client(note));
-            let last = own.rfind(|(_, note)| !note.tag.subjects.is_empty());
+            let last = own.rfind(|(_, note)| {
+                matches!(note.tag.topic, Topic::Call | Topic::Error | Topic::Renew | Topic::Acquire)
+            });
             let subjects = last.map(|(_, note)| note.tag.subjects.to_vec()).unwrap_or_default();
             self.subjects.extend(subjects);
         }
@@ -120,7 +122,12 @@ impl<'a> Evidence<'a> {
         let mut failures = context.failures.clone();
         if failures.is_empty() {
             let position = Position { step: u64::MAX, ..Position::default() };
-            failures.push(Failure { at: report.failed_at(), position, ..Failure::default() });
+            failures.push(Failure {
+                at: report.failed_at(),
+                position,
+                event: None,
+                subjects: vec![Subject::AllClients],
+            });
         }
         let at = failures[0].at;
         let lines = Vec::from_iter(report.trace.annotated().filter(|it| failures[0].follows(*it)));

@@ -74,17 +74,17 @@ struct Quotas<'a> {
     /// Whether the failure is about particular leases, keys or entries.
     has_data: bool,
     has_clients: bool,
-    /// Whether it may be due to any client, because no member is at fault and the checker has named no call.
+    /// Whether it may be due to any client, so that the last steps of each are shown.
     is_of_all_clients: bool,
 }
 
 impl<'a> Quotas<'a> {
     fn new(failure: &'a Failure, lines: &'a [Annotated<'a>]) -> Self {
         let has_data = failure.subjects.iter().any(Subject::is_data);
-        let names_client = failure.subjects.iter().any(|it| matches!(it, Subject::Client(_)));
-        let is_of_all_clients = failure.members().next().is_none()
-            && !failure.subjects.contains(&Subject::LastCall)
-            && (names_client || !has_data);
+        let has_clients = lines.iter().any(|(_, note)| note.tag.client.is_some());
+        // A scenario's steps are its clients, if it has no others.
+        let is_of_steps = !has_clients && !has_data && failure.members().next().is_none();
+        let is_of_all_clients = is_of_steps || failure.subjects.contains(&Subject::AllClients);
         let topic = |at: usize| lines[at].1.tag.topic;
         let is_step = |at: &usize| {
             matches!(topic(*at), Topic::Call | Topic::Error | Topic::Write | Topic::Log)
@@ -101,7 +101,7 @@ impl<'a> Quotas<'a> {
             local_faults: 0,
             after_faults: after_faults.collect(),
             has_data,
-            has_clients: lines.iter().any(|(_, note)| note.tag.client.is_some()),
+            has_clients,
             is_of_all_clients,
         }
     }
@@ -153,7 +153,7 @@ impl<'a> Quotas<'a> {
             groups.push((Group::History(topic), history_quota(topic)));
         }
         if matches!(topic, Topic::Disk | Topic::DiskWrite) {
-            let quota = if self.failure.has(Topic::Disk) && self.local_faults <= 3 { 4 } else { 0 };
+            let quota = if self.failure.has(Topic::Disk) && self.local_faults <= 1 { 4 } else { 0 };
             groups.push((Group::Disk { faults: self.local_faults }, quota));
         } else if self.failure.has(topic) && !is_of_others {
             // A failure about a response needs the pending call, which `causes` adds, not earlier responses.
@@ -188,6 +188,10 @@ impl<'a> Quotas<'a> {
         if let Some(client) = client.filter(|_| is_at_fault || self.is_of_all_clients) {
             if topic == Topic::Renew {
                 groups.push((Group::Renews(client), 1));
+            } else if !self.is_of_all_clients {
+                // The failure names the call, so the client's state and logs add nothing.
+                let is_call = matches!(topic, Topic::Call | Topic::Error | Topic::Acquire);
+                groups.extend(is_call.then_some((Group::Client(client), 4)));
             } else if is_step || topic == Topic::ClientProcess {
                 groups.push((Group::Client(client), if is_at_fault { 8 } else { 3 }));
             }
@@ -211,7 +215,9 @@ fn context_quota(topic: Topic) -> usize {
     match topic {
         Topic::Setup => usize::MAX,
         Topic::Fault => 10,
-        Topic::Leadership | Topic::Operation => 8,
+        Topic::Operation => 16,
+        Topic::Leadership => 8,
+        Topic::FaultEnd => 3,
         Topic::Process | Topic::Write => 4,
         Topic::Audit | Topic::Loss | Topic::Snapshot | Topic::Compaction | Topic::Imitation => 2,
         _ => 0,
@@ -222,7 +228,7 @@ fn context_quota(topic: Topic) -> usize {
 #[expect(clippy::wildcard_enum_match_arm, reason = "the others get a few")]
 fn history_quota(topic: Topic) -> usize {
     match topic {
-        Topic::Call => 8,
+        Topic::Call => 6,
         Topic::Entry | Topic::Write => 6,
         Topic::Renew | Topic::Error | Topic::Acquire | Topic::Checkpoint | Topic::Deadline => 4,
         // The call's own lines say the same, unless the checker names these topics.

@@ -120,7 +120,7 @@ fn repeats_of_each_client_are_one_line() {
         "b: done (12 times until 36.000)",
         "b: other",
     ];
-    assert_eq!(story.evidence(&[]), expected);
+    assert_eq!(story.evidence(&[Subject::AllClients]), expected);
 }
 
 #[test]
@@ -132,5 +132,5 @@ fn checked_response_leaves_out_unrelated_clients() {
     story.add_of_client("a", Tag::new(Topic::Call, key("x")), "a: get x");
     let client = Subject::Client("a".into());
     assert_eq!(story.evidence(&[client.clone(), Subject::LastCall]), ["b: put x", "a: get x"]);
-    assert_eq!(story.evidence(&[client]).len(), 3);
+    assert_eq!(story.evidence(&[client, Subject::AllClients]).len(), 3);
 }

@@ -77,11 +77,14 @@ impl Failures {
         &self,
         at: Duration,
         member: Option<MemberId>,
-        subjects: Vec<Subject>,
+        mut subjects: Vec<Subject>,
         (steps, event): Progress<'_>,
     ) -> Found {
-        let is_of_clients = self.has_application && !subjects.iter().any(Subject::is_data);
-        let position = steps.failure_position(member, is_of_clients);
+        let names_client = subjects.iter().any(|it| matches!(it, Subject::Client(_)));
+        let is_specific = subjects.iter().any(|it| it.is_data() || *it == Subject::LastCall);
+        let is_of_all_clients = self.has_application && member.is_none() && !is_specific;
+        subjects.extend(is_of_all_clients.then_some(Subject::AllClients));
+        let position = steps.failure_position(member, names_client || is_of_all_clients);
         (Failure { at, position, event, subjects }, self.conditions.describe())
     }
 }

@@ -99,7 +99,7 @@ impl Calls {
                 "its connection to member-{}: fails with GOAWAY {reason}",
                 self.connection.member
             );
-            self.show(Note { text, kind: NoteKind::Error, keys: Vec::new(), leases: Vec::new() });
+            self.show(Note::new(NoteKind::Error, text));
         }
     }
 

@@ -8,7 +8,7 @@ use lessor::{Command, Error, Request, RequestError};
 use postcard::ser_flavors::Size;
 
 use super::{entry_bytes, message_bytes, within};
-use crate::judge::{Check, Checker, ClusterEvent, Event, Kind, PropertyDef};
+use crate::judge::{Check, Checker, ClusterEvent, Event, Kind, PropertyDef, Topic};
 use crate::scenario::Script;
 
 #[derive(Default)]
@@ -27,7 +27,8 @@ impl Resources {
 }
 
 impl Checker for Resources {
-    const PROPERTY: PropertyDef = PropertyDef::safety("S25", "resource bounds").rare();
+    const PROPERTY: PropertyDef =
+        PropertyDef::safety("S25", "resource bounds").rare().showing(&[Topic::Message]);
 
     fn applies(&self) -> bool {
         self.applies

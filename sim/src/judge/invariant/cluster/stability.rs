@@ -21,8 +21,9 @@ impl Stability {
 }
 
 impl Checker for Stability {
-    const PROPERTY: PropertyDef =
-        PropertyDef::liveness("L16", "stable leader").rare().showing(&[Topic::Vote, Topic::Role]);
+    const PROPERTY: PropertyDef = PropertyDef::liveness("L16", "stable leader")
+        .rare()
+        .showing(&[Topic::Message, Topic::Role]);
 
     fn applies(&self) -> bool {
         self.applies

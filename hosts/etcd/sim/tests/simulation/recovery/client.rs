@@ -114,6 +114,7 @@ async fn put(machine: &Machine, server: &Started) -> Option<()> {
         );
         return machine.run.fail(Rule::Rising, what).await;
     }
+    machine.note_write(&format!("acknowledges {MARKER}{number} at revision {revision}"));
     let mut history = lock(&machine.run.history);
     history.revision = history.revision.max(revision);
     history.keys.insert(number);

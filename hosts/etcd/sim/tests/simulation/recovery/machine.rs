@@ -51,6 +51,10 @@ impl Machine {
         self.host.note(&what.to_string());
     }
 
+    pub(crate) fn note_write(&self, text: &str) {
+        self.host.note_write(text);
+    }
+
     /// The last process, which may have ended.
     pub(crate) fn process(&self) -> Arc<Process> {
         lock(&self.process).clone()

@@ -16,7 +16,7 @@ use self::client::Client;
 use self::clients::auditor;
 use self::model::Model;
 use self::profile::Activity;
-use self::property::Property;
+use self::property::{Property, Violation};
 
 mod api;
 mod checkers;
@@ -64,7 +64,7 @@ fn server_properties() {
     for property in Property::ALL {
         simulation = simulation.property(&format!("{property:?}"), move |state| {
             let model = lock(&state.model);
-            model.broken.as_ref().filter(|it| it.0 == property).map(ToString::to_string)
+            model.broken.as_ref().filter(|it| it.property == property).map(Violation::to_note)
         });
     }
     simulation

@@ -282,7 +282,10 @@ impl Model {
                     self.use_up(&Permit::Grant(id))?;
                 }
             }
-            Change::Write(Write::DeleteLease(id)) => state.revoke(id.get()),
+            Change::Write(Write::DeleteLease(id)) => {
+                state.revoke(id.get());
+                self.show_change(&state);
+            }
             Change::Host(_, host) => {
                 let Command { kind, quota, automatic } = Command::decode(&*host.payload).unwrap();
                 let kind = kind.unwrap();
@@ -290,6 +293,7 @@ impl Model {
                 let permit = Permit::of(&kind);
                 let requested = state.compacted_on_request;
                 let _ = state.execute(&kind, quota);
+                self.show_change(&state);
                 if let (true, Kind::Compact(request)) = (automatic, &kind) {
                     state.compacted_on_request = requested;
                     let retention = self.profile.and_then(|it| it.retention);
@@ -322,7 +326,6 @@ impl Model {
             }
         }
         self.reached.resize(usize::try_from(state.revision() - 1).unwrap(), Instant::now());
-        self.show_change(&state);
         self.states.push(state);
         self.log.push(change.clone());
         Ok(())
@@ -339,18 +342,18 @@ impl Model {
         }
         if next.compacted != self.latest().compacted {
             let text = format!("etcd compacts up to revision {}", next.compacted);
-            machine.note_write(Note {
-                text,
-                kind: NoteKind::Compaction,
-                keys: Vec::new(),
-                leases: Vec::new(),
-            });
+            machine.note_write(Note::new(NoteKind::Compaction, text));
         }
     }
 
     fn check_tenure(&self) -> Result<(), Violation> {
-        let lost = self.held.intersection(&self.withdrawn).next();
-        Tenure.require(lost.is_none(), || format!("a clean-up deleted the held key {lost:?}"))
+        let Some((key, created)) = self.held.intersection(&self.withdrawn).next() else {
+            return Ok(());
+        };
+        let message = format!(
+            "a clean-up deleted the held key {key:?}, which was created at revision {created}"
+        );
+        Err(Violation::new(Tenure, message).about(key))
     }
 }
 

@@ -1,6 +1,6 @@
 //! What is checked. docs/reference/properties.md describes each property.
 
-use std::fmt;
+use lessor_sim::server::{KeyRange, Note, NoteKind};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Property {
@@ -73,19 +73,34 @@ impl Property {
         holds: bool,
         what: impl FnOnce() -> String,
     ) -> Result<(), Violation> {
-        if holds { Ok(()) } else { Err(Violation(self, what())) }
+        if holds { Ok(()) } else { Err(Violation::new(self, what())) }
     }
 }
 
 #[derive(Debug)]
-pub(crate) struct Violation(pub(crate) Property, pub(crate) String);
+pub(crate) struct Violation {
+    pub(crate) property: Property,
+    message: String,
+    /// The keys whose history explains it. Without any, the report takes those of the last call.
+    keys: Vec<KeyRange>,
+}
 
-impl fmt::Display for Violation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&super::text::shorten(&self.1))
+impl Violation {
+    pub(crate) fn new(property: Property, message: String) -> Self {
+        Self { property, message, keys: Vec::new() }
+    }
+
+    pub(crate) fn about(mut self, key: &[u8]) -> Self {
+        self.keys.push(KeyRange::new(key, &[]));
+        self
+    }
+
+    pub(crate) fn to_note(&self) -> Note {
+        let text = super::text::shorten(&self.message);
+        Note { keys: self.keys.clone(), ..Note::new(NoteKind::Error, text) }
     }
 }
 
 pub(crate) fn violated(result: Result<(), Violation>) -> Option<Property> {
-    result.err().map(|violation| violation.0)
+    result.err().map(|violation| violation.property)
 }

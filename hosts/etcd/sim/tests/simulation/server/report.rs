@@ -33,7 +33,7 @@ fn evidence_has_results_and_revisions() {
             Ok(())
         })
         .property("Linearizable", |state| {
-            lock(&state.model).broken.as_ref().map(ToString::to_string)
+            lock(&state.model).broken.as_ref().map(Violation::to_note)
         })
         .seeds(0..0)
         .regressions(directory.path())

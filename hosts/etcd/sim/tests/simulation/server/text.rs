@@ -113,7 +113,7 @@ impl Value<'_> {
 
 fn show_fields(fields: &[(&str, Value<'_>)]) -> String {
     let show = |(name, value): &(&str, Value<'_>)| {
-        let text = value.show(["key", "range_end", "name", "value"].contains(name));
+        let text = value.show(["key", "keys", "range_end", "name", "value"].contains(name));
         if ["header", "kv", "target_union"].contains(name) {
             text
         } else {

@@ -67,7 +67,7 @@ pub(crate) fn write<T: PartialEq + std::fmt::Debug>(
     let property =
         if is_full(outcome) || expected.iter().all(is_full) { Quota } else { Linearizable };
     expected.dedup();
-    Err(Violation(
+    Err(Violation::new(
         property,
         format!("got {outcome:?} for {command:?}, expected one of {expected:?}"),
     ))
@@ -112,7 +112,10 @@ fn read(model: &Model, call: &Call, txn: &TxnRequest, outcome: &Outcome) -> Resu
     expected.dedup();
     let property =
         if misplaces_lease(model.latest(), txn, outcome) { KeyLifetime } else { Linearizable };
-    Err(Violation(property, format!("got {outcome:?} for {txn:?}, expected one of {expected:?}")))
+    Err(Violation::new(
+        property,
+        format!("got {outcome:?} for {txn:?}, expected one of {expected:?}"),
+    ))
 }
 
 /// Whether a key with a lease is missing or left over, at the revision that the response names.

@@ -125,7 +125,11 @@ pub(crate) fn time_to_live(
             && response.ttl >= -1
             && states[first..].iter().any(|it| ttl(it, id) == granted)
     });
-    Leases.require(is_right, || format!("{request:?} got {result:?}"))
+    Leases.require(is_right, || {
+        let keys = Vec::from_iter(model.latest().keys().filter(|kv| kv.lease == id));
+        let granted = ttl(model.latest(), id);
+        format!("{request:?} got {result:?}, but the lease has the TTL {granted:?} and the keys {keys:?}")
+    })
 }
 
 pub(crate) fn leases(

@@ -121,7 +121,7 @@ impl StreamChecker {
 
     fn check_created(&mut self, model: &Model, response: &WatchResponse) -> Result<(), Violation> {
         let Some(Sent::Create(mut watch, revealed)) = self.answered() else {
-            return Err(Violation(Stream, format!("unexpected {response:?}")));
+            return Err(Violation::new(Stream, format!("unexpected {response:?}")));
         };
         let id = response.watch_id;
         let request = watch.request();

@@ -123,7 +123,7 @@ impl WatchChecker {
                 () if self.is_new && revision < kv(&events[0]).mod_revision => Resumable,
                 () => Reliable,
             };
-            return Err(Violation(property, describe()));
+            return Err(Violation::new(property, describe()).about(&kv(missed).key));
         }
         Reliable.require(expected.len() == events.len(), describe)?;
         for (expected, event) in expected.iter().zip(events) {

@@ -52,7 +52,7 @@ pub(super) async fn reopen(client: &Client) {
     };
     let describe =
         |what| format!("after a power cut the store of member {member} would have {what}");
-    client.check(|_| verdict.map_err(|what| Violation(Durable, describe(what))));
+    client.check(|_| verdict.map_err(|what| Violation::new(Durable, describe(what))));
 }
 
 async fn compare(node: &Node, state: &KeySpace) -> Result<(), String> {
