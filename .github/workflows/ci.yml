@@ -23,8 +23,10 @@ jobs:
       - uses: ./.github/actions/rust
       - run: >-
           apt-get update &&
-          apt-get install --yes --no-install-recommends chromium curl procps protobuf-compiler python3-venv shellcheck
+          apt-get install --yes --no-install-recommends bzip2 chromium curl gdb procps protobuf-compiler python3-venv shellcheck
           valgrind
+      - uses: mamba-org/setup-micromamba@v2
+        with: { init-shell: none }
       - run: .ci/run
 
   no-std:
@@ -46,6 +48,7 @@ jobs:
         with: { tools: "just@1.59.0 cargo-semver-checks@0.51.0" }
       - run: sudo apt-get update && sudo apt-get install --yes protobuf-compiler
       - run: just semver
+      - run: just semver 3c44aca
       - run: just semver 3478caa
       - run: just semver e71565a
 

@@ -102,7 +102,8 @@ jobs:
       - uses: ./.github/actions/rust
       - run: apt-get update && apt-get install --yes --no-install-recommends procps protobuf-compiler libprotobuf-dev
       - run: PROFILE=dev hosts/etcd/consumers/run probes
-      - run: hosts/etcd/sim/guide examples allocators
+      - run: hosts/etcd/sim/guide lost-flags examples allocators
+      - run: .ci/check nested
       - run: cd examples/scheduler && cargo sim-test --locked
       - run: cd examples/discovery && cargo sim-test --locked
 
@@ -160,6 +161,7 @@ jobs:
       - run: just torture 200
       - run: just trials
       - run: just upgrade
+      - run: just upgrade 3c44aca
       - run: just upgrade a143d00
       - run: FUZZ_CASES=10000000 cargo test --release --package lessor-raft --lib fuzz
 
@@ -193,4 +195,6 @@ jobs:
       - run: cargo sim bugs --all --gate --no-tests
       - run: LESSOR_SIM_SEEDS=5000 cargo test --release --package lessor-etcd-sim --test simulation recovery_rules
       - run: sudo apt-get update && sudo apt-get install --yes protobuf-compiler
-      - run: LESSOR_SIM_SEEDS=500 cargo test --release --package lessor-etcd-sim --features etcd-client -- --skip reports:: --skip warnings::
+      - run: >-
+          LESSOR_SIM_SEEDS=500 cargo test --release --package lessor-etcd-sim --features etcd-client
+          -- --skip reports:: --skip warnings::
