@@ -83,8 +83,7 @@ fn scenarios_round_trip() {
     }
 }
 
-/// Shrunk failures from campaigns, whose bugs are fixed. They have no snapshot, so `.ci/run` gets their hashes from here,
-/// to compare them with those of the release build.
+/// Shrunk failures from campaigns, whose bugs are fixed.
 #[test]
 fn regression_scenarios_pass() {
     let entries = root().join("scenarios/found").read_dir().expect("the directory exists");
@@ -92,18 +91,13 @@ fn regression_scenarios_pass() {
     let paths: Vec<_> =
         paths.filter(|path| path.extension().is_some_and(|e| e == "toml")).collect();
     assert!(!paths.is_empty());
-    let mut hashes = Vec::new();
     for path in paths {
         let scenario = load(&path);
         let report = Testbed::new().replay(&scenario);
         let findings: Vec<_> = report.findings().collect();
         assert_eq!(report.verdict(), Verdict::Clean, "{}: {findings:#?}", scenario.name);
         assert!(scenario.story.len() > 40, "{} has no story", path.display());
-        hashes.push(serde_json::json!({ "name": scenario.name, "hash": report.trace.hash() }));
     }
-    let file = Path::new(env!("CARGO_TARGET_TMPDIR")).join("found.json");
-    std::fs::write(file, serde_json::json!({ "scenarios": hashes }).to_string())
-        .expect("it is writable");
 }
 
 #[test]
