@@ -23,7 +23,8 @@ const V0_1_0: Release = Release("a143d00");
 const V0_1_1: Release = Release("e71565a");
 const V0_1_2: Release = Release("3478caa");
 const V0_1_3: Release = Release("3c44aca");
-const RELEASES: [Release; 4] = [V0_1_0, V0_1_1, V0_1_2, V0_1_3];
+const V0_1_4: Release = Release("5fea8c3");
+const RELEASES: [Release; 5] = [V0_1_0, V0_1_1, V0_1_2, V0_1_3, V0_1_4];
 
 #[test]
 fn scenarios_load() {
@@ -60,7 +61,7 @@ fn seeds_are_saved_whole() {
 #[test]
 fn campaign_merges() {
     // The campaign of 0.1.1 has a liveness failure.
-    for (release, exit_code) in [(V0_1_0, 0), (V0_1_1, 3), (V0_1_2, 0), (V0_1_3, 0)] {
+    for (release, exit_code) in [(V0_1_0, 0), (V0_1_1, 3), (V0_1_2, 0), (V0_1_3, 0), (V0_1_4, 0)] {
         let merged = release.run(&["merge", "campaign.json", "--json", "-"], exit_code);
         assert_includes(&parse(&merged), &parse(&release.text("campaign.json")), "campaign");
     }
@@ -132,10 +133,8 @@ fn events_file_renders() {
 
 #[test]
 fn events_file_with_clients_renders() {
-    let released = [V0_1_1, V0_1_2, V0_1_3].map(|release| {
-        let file = File::open(release.fixture("events-2.jsonl.gz")).unwrap();
-        std::io::read_to_string(flate2::read::GzDecoder::new(file)).unwrap()
-    });
+    let released =
+        [V0_1_1, V0_1_2, V0_1_3, V0_1_4].map(|release| release.unpack("events-2.jsonl.gz"));
     let fields = |events: &str| -> BTreeSet<String> {
         let clients = events.lines().map(parse).filter(|event| event["k"] == "client");
         clients.flat_map(|event| event.as_object().unwrap().clone()).map(|(key, _)| key).collect()
@@ -148,6 +147,25 @@ fn events_file_with_clients_renders() {
         assert_eq!(parse(events.lines().next().unwrap())["schema"], "lessor-sim/events@2");
         assert_eq!(events_in(&picture(events)), events);
         assert_eq!(&fields(events) - &current, BTreeSet::new());
+    }
+}
+
+#[test]
+fn events_file_of_failed_run_renders() {
+    let events = V0_1_4.unpack("events-failed.jsonl.gz");
+    let lines = Vec::from_iter(events.lines().map(parse));
+    let finding = "line 17: at 25.000 lease 7 is present, which was not expected";
+    let header =
+        json!({ "schema": "lessor-sim/events@1", "verdict": "safety", "findings": [finding] });
+    assert_includes(&lines[0], &header, "header");
+    let unmet = lines.iter().find(|event| event["k"] == "expect").unwrap();
+    assert_includes(unmet, &json!({ "met": false, "lease": 7, "line": 17 }), "expect");
+
+    assert_eq!(events_in(&picture(&events)), events);
+    let drawn = lanes(&events, View { columns: 100, from: None, to: None });
+    // The last is the time that the lease has left after the second promotion.
+    for part in [finding, "1 no longer leads term 1", "9976543210"] {
+        assert!(drawn.contains(part), "{part}: {drawn}");
     }
 }
 
@@ -174,6 +192,11 @@ impl Release {
 
     fn text(self, name: &str) -> String {
         fs::read_to_string(self.fixture(name)).unwrap()
+    }
+
+    fn unpack(self, name: &str) -> String {
+        let file = File::open(self.fixture(name)).unwrap();
+        std::io::read_to_string(flate2::read::GzDecoder::new(file)).unwrap()
     }
 
     fn sim(self, arguments: &[&str]) -> String {

@@ -1,11 +1,14 @@
 //! Stores that releases left behind, as after `kill -9`, still serve.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::path::Path;
 
 use flate2::read::GzDecoder;
 use lessor::backend::{Backend as _, RedbBackend};
 use lessor::{Item, LogIndex, Request, Response};
+use redb::{ReadableDatabase as _, TableDefinition};
+use serde::Deserialize;
 
 use crate::group::{Group, lease};
 use crate::values::{Values, put};
@@ -53,6 +56,10 @@ fn restore_released_stores_and_backups() {
         ("3c44aca/member-1", true),
         ("3c44aca/member-2", true),
         ("3c44aca/backup", false),
+        ("5fea8c3/member-1", true),
+        ("5fea8c3/member-2", true),
+        ("5fea8c3/backup", false),
+        ("5fea8c3/restored", true),
     ] {
         let directory = tempfile::tempdir().unwrap();
         let [source, path] = ["source", "store"].map(|name| directory.path().join(name));
@@ -69,5 +76,45 @@ fn restore_released_stores_and_backups() {
         assert_eq!(snapshot.items, items, "{name}");
         let rows = b"\x03\0\0\0\0\0\0\0key\x05\0\0\0\0\0\0\0value";
         assert_eq!(store.host_state().unwrap(), rows, "{name}");
+    }
+}
+
+/// A restore reads the released lineage, and adds the stores of the group that it leaves.
+#[test]
+fn restore_extends_released_lineage() {
+    let founders = [2_832_546_879, 3_160_097_237, 3_233_667_226];
+    for (name, founded_at, own_store) in
+        [("5fea8c3/backup", 16, None), ("5fea8c3/restored", 500, Some(3_308_485_225))]
+    {
+        let directory = tempfile::tempdir().unwrap();
+        let [source, path] = ["source", "store"].map(|name| directory.path().join(name));
+        unpack(name, &source);
+        lessor_raft::restore(&source, &path, LogIndex(1_000), |store| store.host_tables(Values))
+            .unwrap();
+        let mut expected = Lineage { ancestors: founders.into(), founded_at, parent: None };
+        assert_eq!(Lineage::read(&source), expected, "{name}");
+        expected.ancestors.extend(own_store);
+        expected.founded_at = 1_000;
+        assert_eq!(Lineage::read(&path), expected, "{name}");
+    }
+}
+
+/// The layout of lineage 1, which no public API shows.
+#[derive(PartialEq, Debug, Deserialize)]
+struct Lineage {
+    ancestors: BTreeSet<u32>,
+    founded_at: u64,
+    parent: Option<u64>,
+}
+
+impl Lineage {
+    fn read(store: &Path) -> Self {
+        let database = RedbBackend::open(store).unwrap().synced_by_host().database();
+        let read = database.begin_read().unwrap();
+        let table = read.open_table(TableDefinition::<(), &[u8]>::new("raft.lineage")).unwrap();
+        let row = table.get(()).unwrap().unwrap();
+        let (format, lineage): (u8, Self) = postcard::from_bytes(row.value()).unwrap();
+        assert_eq!(format, 1);
+        lineage
     }
 }

@@ -111,3 +111,26 @@ fn open_3c44aca_store() {
     };
     assert_opens_whole(include_bytes!("../../fixtures/3c44aca/store.redb.gz"), &expected);
 }
+
+#[test]
+fn open_5fea8c3_store() {
+    let lease = |number, ttl, remaining| LeaseRecord {
+        id: id(number),
+        ttl,
+        remaining: Some(Ttl::from_millis(remaining)),
+    };
+    let expected = Stored {
+        applied: LogIndex(12),
+        digest: Digest::from_u64(0x55e6_14ef_c237_669b),
+        id_salt: 2_169_062_812_330_059_964,
+        snapshot: Snapshot {
+            leases: vec![
+                lease(-2, Ttl::from_secs(600), 597_999),
+                lease(1, Ttl::from_secs(3_600), 3_597_999),
+                lease(6_849_699_114_789_888_053, Ttl::MAX, 8_999_999_997_999),
+            ],
+            items: vec![("a".into(), id(1)), (Item::new(&b"lock\xff"[..]), id(-2))],
+        },
+    };
+    assert_opens_whole(include_bytes!("../../fixtures/5fea8c3/store.redb.gz"), &expected);
+}

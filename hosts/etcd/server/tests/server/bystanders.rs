@@ -197,11 +197,20 @@ async fn force_on_busy_port_is_repeated() {
     assert_serve(&[forced], 40).await;
 }
 
-/// The fixture names the ports of its peers, so it must not run as a member of their group.
 #[tokio::test]
 async fn store_barred_by_3c44aca() {
+    resume_barred_store("3c44aca").await;
+}
+
+#[tokio::test]
+async fn store_barred_by_5fea8c3() {
+    resume_barred_store("5fea8c3").await;
+}
+
+/// The fixture names the ports of its peers, so it must not run as a member of their group.
+async fn resume_barred_store(release: &str) {
     let mut server = member(2, &addresses(), "");
-    unpack("3c44aca/barred/lessor.redb.gz", &file(&server, STORE));
+    unpack(&format!("{release}/barred/lessor.redb.gz"), &file(&server, STORE));
     assert_refuses(server.spawn(), "`lessor-raft resume '").await;
     assert_eq!(server.times_logged("move all its files away"), 0);
     assert!(lessor_raft::resume(file(&server, STORE)).unwrap());

@@ -17,34 +17,53 @@ use crate::client::Client;
 use crate::process::{Server, served};
 use crate::protocol::{next, prefix, watch};
 
+/// The first ID of a member with the default name.
+const FIRST_ID: u64 = 3_814_588_639;
+
 #[tokio::test]
 async fn open_killed_e71565a_server() {
-    open_killed_server("e71565a", &["lessor.redb"], 3_730_135_679_887_991_513).await;
+    open_killed_server("e71565a", &["lessor.redb"], 3_730_135_679_887_991_513, FIRST_ID).await;
 }
 
 #[tokio::test]
 async fn open_killed_3478caa_server() {
     let files = ["lessor.redb", "lessor.redb.journal"];
-    open_killed_server("3478caa", &files, 15_410_813_345_577_068_994).await;
+    open_killed_server("3478caa", &files, 15_410_813_345_577_068_994, FIRST_ID).await;
 }
 
 #[tokio::test]
 async fn open_killed_3c44aca_server() {
     let files = ["cluster-token", "lessor.redb", "lessor.redb.journal"];
-    let server = open_killed_server("3c44aca", &files, 15_793_716_773_606_288_963).await;
+    let server = open_killed_server("3c44aca", &files, 15_793_716_773_606_288_963, FIRST_ID).await;
     // A server that had fallen back to the default token would have removed the file.
     let token = std::fs::read_to_string(server.directory.path().join("cluster-token")).unwrap();
     assert_eq!(token, "1 west\n");
 }
 
-async fn open_killed_server(release: &str, files: &[&str], cluster_id: u64) -> Server {
+/// The member is a replacement, so its ID comes from the `member-id` file and not from its name.
+#[tokio::test]
+async fn open_killed_5fea8c3_server() {
+    let files = ["cluster-token", "lessor.redb", "lessor.redb.journal", "member-id"];
+    let member_id = 5_299_636_133_152_853_093;
+    let server = open_killed_server("5fea8c3", &files, 7_415_609_263_116_423_578, member_id).await;
+    let read = |name| std::fs::read_to_string(server.directory.path().join(name)).unwrap();
+    assert_eq!(read("cluster-token"), "1 west\n");
+    assert_eq!(read("member-id"), format!("1 {member_id} default\n"));
+}
+
+async fn open_killed_server(
+    release: &str,
+    files: &[&str],
+    cluster_id: u64,
+    member_id: u64,
+) -> Server {
     let mut server = server();
     for file in files {
         unpack(&format!("{release}/data/{file}.gz"), &server.directory.path().join(file));
     }
     server.spawn().ready().await;
     let header = server.client.status().await.header.unwrap();
-    assert_eq!((header.cluster_id, header.member_id), (cluster_id, 3_814_588_639));
+    assert_eq!((header.cluster_id, header.member_id), (cluster_id, member_id));
     assert_history(&server.client, 10).await;
     assert_leases(&server.client, &[b"a", b"c\xff"], &[b"l/7"]).await;
     // By now the data directory has the current formats.
@@ -56,7 +75,7 @@ async fn open_killed_server(release: &str, files: &[&str], cluster_id: u64) -> S
 
 #[tokio::test]
 async fn restore_released_backups() {
-    for release in ["e71565a", "3478caa", "3c44aca"] {
+    for release in ["e71565a", "3478caa", "3c44aca", "5fea8c3"] {
         let mut server = server();
         let [backup, store] =
             ["backup", "lessor.redb"].map(|name| server.directory.path().join(name));
