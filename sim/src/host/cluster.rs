@@ -21,6 +21,7 @@ use super::operator::Operator;
 use super::raft::remedy_of;
 use super::runtime::HerdClock;
 use super::seat::{Seat, Service, Services};
+use super::task::spawn;
 use super::testbed::{HostError, Parts};
 use super::{POLL_INTERVAL, RETRY_DELAY, Shared, lock, spin};
 use crate::judge::{Finding, Kind, Property};
@@ -133,7 +134,7 @@ impl Cluster {
                     handle.abort();
                     let shared = self.shared.clone();
                     let timeout = ABORT_TIMEOUT + shared.world().time_to_run(member);
-                    madsim::task::spawn(async move {
+                    spawn(async move {
                         if madsim::time::timeout(timeout, running).await.is_err() {
                             shared.emit(member, Kind::EndsWrongly("it was aborted, and goes on"));
                         }
@@ -163,7 +164,7 @@ impl Cluster {
             HostAction::Watch { number, member, item } => {
                 let shared = self.shared.clone();
                 let services = self.services.clone();
-                madsim::task::spawn(super::audit::watch(shared, services, number, member, item));
+                spawn(super::audit::watch(shared, services, number, member, item));
             }
             HostAction::Pause(member) => {
                 if let Some(node) = self.nodes.get(&member) {
@@ -199,7 +200,7 @@ impl Cluster {
                 let calls = self.calls.clone();
                 let (waiting, cancelled) = oneshot::channel::<()>();
                 lock(&self.calls).insert(call, waiting);
-                madsim::task::spawn(async move {
+                spawn(async move {
                     let answer = match service {
                         Some(service) => tokio::select! {
                             biased;
@@ -223,7 +224,7 @@ impl Cluster {
                 self.mistakes.drain(..).for_each(|task| task.abort());
                 let operator = self.operator();
                 let turn = self.operator.clone();
-                madsim::task::spawn(async move {
+                spawn(async move {
                     operator.shared.time.sleep(after).await;
                     // The removal of a member that has lost its log cannot wait, since it may block the others.
                     let _one_by_one = if after.is_zero() { Some(turn.lock().await) } else { None };
@@ -232,12 +233,12 @@ impl Cluster {
             }
             HostAction::Rebuild { member, how } => {
                 let operator = self.operator();
-                madsim::task::spawn(async move { operator.rebuild(member, how).await });
+                spawn(async move { operator.rebuild(member, how).await });
             }
             HostAction::MakeMistakes(member) => {
                 let operator = self.operator();
                 let turn = self.operator.clone();
-                self.mistakes.push(madsim::task::spawn(async move {
+                self.mistakes.push(spawn(async move {
                     if let Ok(_no_change_in_progress) = turn.try_lock() {
                         operator.make_mistakes(member).await;
                     }
@@ -247,12 +248,12 @@ impl Cluster {
             HostAction::ReopenImages(member) => super::reopen::images(&self.shared, member),
             HostAction::SendOversized(member) => {
                 let operator = self.operator();
-                madsim::task::spawn(async move { operator.send_oversized(member).await });
+                spawn(async move { operator.send_oversized(member).await });
             }
             HostAction::Stop(member) if self.clients.stop_server(&self.shared, member) => {}
             HostAction::Stop(member) => {
                 if let Some(service) = self.service(member) {
-                    madsim::task::spawn(async move { service.stop().await });
+                    spawn(async move { service.stop().await });
                 }
             }
         }
@@ -298,7 +299,7 @@ impl Cluster {
         let calls = self.calls.clone();
         let (waiting, mut cancelled) = oneshot::channel::<()>();
         lock(&self.calls).insert(call, waiting);
-        madsim::task::spawn(async move {
+        spawn(async move {
             let clock = HerdClock::new(shared.clone(), client);
             let kept = match handle {
                 Some(handle) => tokio::select! {
@@ -310,7 +311,7 @@ impl Cluster {
             };
             match kept {
                 Some(Ok((mut guard, renewing))) => {
-                    madsim::task::spawn(renewing);
+                    spawn(renewing);
                     shared.update(|world| world.guard_started(call));
                     clock.unobserved(async { check_guard(&guard, &clock, false) }).await;
                     let why = tokio::select! {
@@ -335,7 +336,7 @@ impl Cluster {
         let Some(handle) = self.handle(member) else { return };
         let shared = self.shared.clone();
         let process = shared.world().process_number(member);
-        madsim::task::spawn(async move {
+        spawn(async move {
             let Ok(mut expired) = handle.expired().await else { return };
             drop(handle);
             while shared.world().subscriber_stalls(step) {

@@ -7,6 +7,7 @@ use lessor::{MemberId, Request, RequestError, Response};
 use tokio::sync::oneshot;
 
 use super::seat::Services;
+use super::task::spawn;
 use super::{POLL_INTERVAL, Shared, lock};
 use crate::judge::{ClusterEvent, Kind};
 
@@ -41,7 +42,7 @@ impl Forward for Forwarder {
             });
         }
         let (reply, answer) = oneshot::channel();
-        madsim::task::spawn(self.clone().carry(leader, request, reply));
+        spawn(self.clone().carry(leader, request, reply));
         let timeout = self.shared.world().config(self.from).request_timeout;
         Box::pin(async move {
             tokio::select! {

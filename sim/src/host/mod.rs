@@ -48,6 +48,7 @@ mod seat;
 mod socket;
 mod spin;
 mod tap;
+mod task;
 mod testbed;
 mod time;
 mod watchdog;

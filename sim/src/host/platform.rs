@@ -14,6 +14,7 @@ use madsim::runtime::NodeHandle;
 use tokio::sync::mpsc;
 
 use super::socket::Socket;
+use super::task::spawn;
 use super::{Shared, lock, spin};
 use crate::judge::Kind;
 use crate::scenario::operation::Disruption;
@@ -91,7 +92,7 @@ impl Platform for SimPlatform {
     }
 
     fn spawn_detached(&self, task: BoxFuture<'static, ()>) {
-        let Some((node, process)) = &self.process else { return drop(madsim::task::spawn(task)) };
+        let Some((node, process)) = &self.process else { return drop(spawn(task)) };
         // A client may still hold the handle of a process that was killed.
         let is_running = self.shared.world().is_running(self.member, *process);
         if is_running {

@@ -11,6 +11,7 @@ use tokio::sync::Semaphore;
 
 use super::log::{AnyLog, LogSeat, Network};
 use super::platform::SimPlatform;
+use super::task::spawn;
 use super::{HostError, Mount, Shared, lock};
 use crate::env::disk::finish;
 use crate::judge::ClusterEvent;
@@ -75,7 +76,7 @@ pub(super) fn open(mut seat: LogSeat) -> Result<Box<dyn AnyLog>, HostError> {
     process.group = Some(group.clone());
     process.connections = Some(connections.clone());
     lock(&shared.raft).insert(member, process);
-    madsim::task::spawn(async move {
+    spawn(async move {
         while let Ok((stats, status)) = group.inspect().await {
             let sample = ClusterEvent::Sample { member, stats, status: &status };
             let open = MAX_CONNECTIONS - connections.available_permits();

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use lessor::driver::{Runtime, simulation};
 use lessor::{Instant, MemberId};
 
+use super::task::spawn;
 use super::{POLL_INTERVAL, Shared, spin};
 
 /// A member's runtime: virtual time on its own clock, and one thread.
@@ -27,7 +28,7 @@ impl simulation::ExecutorPlatform for SimRuntime {
     }
 
     fn spawn(&self, task: simulation::Task<'static>) {
-        madsim::task::spawn(spin::detect(self.shared.clone(), self.member, task));
+        spawn(spin::detect(self.shared.clone(), self.member, task));
     }
 
     fn random(&self) -> u64 {
@@ -59,7 +60,7 @@ impl Runtime for SimRuntime {
         let process = shared.world().process_number(member);
         shared.world().blocked(member, process, true);
         // The work gets a task of its own, because a worker thread continues after the caller stops waiting.
-        let task = madsim::task::spawn(async move {
+        let task = spawn(async move {
             while !shared.check_cancelled() && shared.world().has_pending_injection() {
                 madsim::task::yield_now().await;
             }

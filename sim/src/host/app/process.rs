@@ -15,6 +15,7 @@ use tokio::sync::{Notify, Semaphore};
 use super::application::ProcessOptions;
 use super::sandbox::{Contained, Sandbox};
 use super::{addresses, logging};
+use crate::host::task::spawn;
 use crate::host::{Shared, lock};
 use crate::judge::RecipeEvent;
 use crate::judge::Topic;
@@ -139,7 +140,7 @@ impl Process {
 
     /// Spawns a task that is not `Send`. Call it from one of the process's tasks, whose node the new task inherits.
     pub(super) fn spawn_local(&self, task: impl Future<Output = ()> + 'static) {
-        madsim::task::spawn_local(self.contain(Box::pin(task)));
+        spawn(self.contain(Box::pin(task)));
     }
 
     fn contain<F: Future + ?Sized>(
@@ -281,7 +282,7 @@ impl ExecutorPlatform for Process {
             let process = self.clone();
             self.spawn_local(async move { process.within(&scope, task).await });
         } else {
-            madsim::task::spawn(self.contain(task));
+            spawn(self.contain(task));
         }
     }
 

@@ -13,6 +13,7 @@ use super::kernel::Kernel;
 use super::relay::relay;
 use super::tcp::OUT_OF_DESCRIPTORS;
 use crate::host::socket::Socket;
+use crate::host::task::spawn;
 use crate::host::time::WakerSlot;
 use crate::host::{Shared, lock};
 use crate::world::Endpoint;
@@ -46,7 +47,7 @@ impl MemberSystem {
     pub(in crate::host::app) fn finish_turn(&self) {
         self.kernel.finish_turn(|call| match call {
             Call::Connect(to, attempt) => {
-                madsim::task::spawn(connect(self.shared.clone(), self.member, to, attempt));
+                spawn(connect(self.shared.clone(), self.member, to, attempt));
             }
             Call::Listen(address, backlog) => self.listen(address, backlog),
             // The simulator stops a host through its seat.
@@ -65,12 +66,12 @@ impl MemberSystem {
         let (sender, mut incoming) = mpsc::unbounded_channel::<Socket>();
         lock(&self.shared.listeners)
             .insert(address(self.member, own.port()), (self.member, sender));
-        madsim::task::spawn(async move {
+        spawn(async move {
             // An error closes the connection, and refuses later ones.
             while let Some(socket) = incoming.recv().await
                 && let Ok(wire) = backlog.push((addresses::of(socket.peer()), 0).into())
             {
-                madsim::task::spawn(relay(shared.clone(), wire, socket, |_| {}));
+                spawn(relay(shared.clone(), wire, socket, |_| {}));
             }
         });
     }
