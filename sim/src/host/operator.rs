@@ -95,7 +95,7 @@ impl Operator {
         let journal = self.shared.world().disk(member).copy_journal();
         let report = |what| {
             self.shared.update(|world| {
-                world.report_violation(Finding::new(Property::S4d, what).of(member))
+                world.report_violation(Finding::new(Property::S4d, what).of(member));
             });
         };
         if let Some(edit) = edit_log {

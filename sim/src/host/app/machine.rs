@@ -17,6 +17,7 @@ use lessor_raft::machine::{Callback, FileSystem, Listener, Platform, Stream};
 use tokio::sync::{Notify, mpsc};
 
 use super::addresses::split;
+use super::monitor::Note;
 use super::net::{Acceptor, ClientNetwork};
 use super::{Client, process};
 pub use crate::env::disk::Volume;
@@ -118,13 +119,8 @@ impl Host {
     }
 
     /// Like [`note`](Self::note), for a write that the host has acknowledged.
-    pub fn note_write(&self, text: &str) {
-        self.operator.shared.world().client_note_about(
-            self.client,
-            "call",
-            text,
-            Topic::Write.into(),
-        );
+    pub fn note_write(&self, note: &Note) {
+        self.operator.shared.world().client_note_about(self.client, "call", &note.text, note.tag());
     }
 
     /// Partitions this host from the others for `lasts`. Their bytes are delayed, not lost.

@@ -63,6 +63,7 @@ pub enum Observation<'a> {
 }
 
 /// A line of the trace, with what it is about.
+#[derive(Clone, Debug)]
 pub struct Note {
     /// The line's text.
     pub text: String,
@@ -75,7 +76,7 @@ pub struct Note {
 }
 
 /// What a [`Note`] reports. A failure's evidence has room for some of each kind.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum NoteKind {
     /// A request or a response.
     Call,
@@ -155,7 +156,7 @@ impl Caller {
             Observation::Response(rpc) => world.client_reaches_in(client, Response, Some(rpc)),
             Observation::Acquired(name, token) => world.client_acquires(client, name, *token, None),
             Observation::Call(note) => {
-                world.client_note_about(client, "call", &note.text, note.tag())
+                world.client_note_about(client, "call", &note.text, note.tag());
             }
             Observation::Deviation(text) => {
                 world.client_note_about(

@@ -12,7 +12,7 @@ use self::form::{Body, Number};
 use self::leases::Deadlines;
 use crate::judge::oracle::Oracle;
 use crate::judge::waiting::Waiting;
-use crate::judge::{Event, Property, Subject};
+use crate::judge::{Event, Property, Subject, Topic};
 use crate::model::State;
 use crate::model::clock::Clock;
 use crate::record::evidence::Evidence;
@@ -51,7 +51,7 @@ impl Detail {
         for failure in report.trace.failures() {
             let lease = |it: &Subject| if let Subject::Lease(id) = it { Some(*id) } else { None };
             focus.leases.extend(failure.subjects.iter().filter_map(lease));
-            if failure.topics().any(|topic| topic.is_inside_member()) {
+            if failure.topics().any(Topic::is_inside_member) {
                 focus.members.extend(failure.members());
             }
         }

@@ -9,6 +9,7 @@ use lessor::Ttl;
 use lessor::driver::simulation::ExecutorPlatform as _;
 use lessor_etcd::proto::etcdserverpb::{PutRequest, RangeRequest};
 use lessor_server::embedded::Started;
+use lessor_sim::server::{KeyRange, Note, NoteKind};
 use tokio::time::{sleep, timeout};
 
 use super::machine::{Machine, Process};
@@ -81,7 +82,7 @@ pub(crate) async fn read(machine: &Arc<Machine>, expected: &Keys) -> Option<Keys
         let what = format!(
             "{machine} serves without {lost} of {all} acknowledged keys, first {MARKER}{first}"
         );
-        return machine.run.fail(Rule::Complete, what).await;
+        return machine.run.fail_with(Rule::Complete, about(*first, NoteKind::Error, what)).await;
     }
     Some(found)
 }
@@ -98,6 +99,15 @@ fn number(bytes: &[u8]) -> Option<u32> {
     str::from_utf8(bytes.get(..5)?).ok()?.parse().ok()
 }
 
+fn key(number: u32) -> String {
+    format!("{MARKER}{number:05}")
+}
+
+/// A note about one key.
+fn about(number: u32, kind: NoteKind, text: String) -> Note {
+    Note { keys: vec![KeyRange::new(key(number).as_bytes(), b"")], ..Note::new(kind, text) }
+}
+
 async fn put(machine: &Machine, server: &Started) -> Option<()> {
     let (number, before) = {
         let mut history = lock(&machine.run.history);
@@ -105,7 +115,7 @@ async fn put(machine: &Machine, server: &Started) -> Option<()> {
         (history.written, history.revision)
     };
     // The key is also the value, so that `keys_in` finds it even if a sector boundary splits one copy.
-    let key = format!("{MARKER}{number:05}");
+    let key = key(number);
     let put = PutRequest { key: key.clone().into(), value: key.into(), ..PutRequest::default() };
     let revision = server.node.put(put).await.ok()?.header?.revision;
     if !(before + 1..MAX_REVISION).contains(&revision) {
@@ -114,7 +124,8 @@ async fn put(machine: &Machine, server: &Started) -> Option<()> {
         );
         return machine.run.fail(Rule::Rising, what).await;
     }
-    machine.note_write(&format!("acknowledges {MARKER}{number} at revision {revision}"));
+    let what = format!("acknowledges {MARKER}{number} at revision {revision}");
+    machine.note_write(&about(number, NoteKind::Write, what));
     let mut history = lock(&machine.run.history);
     history.revision = history.revision.max(revision);
     history.keys.insert(number);

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use lessor_raft::machine::Platform as _;
 use lessor_server::embedded::{self, Options, Started, no_connections};
 use lessor_sim::machine::{self, Host, Interruption, Volume};
+use lessor_sim::server::Note;
 use tokio::sync::Notify;
 
 use super::client::Keys;
@@ -51,8 +52,8 @@ impl Machine {
         self.host.note(&what.to_string());
     }
 
-    pub(crate) fn note_write(&self, text: &str) {
-        self.host.note_write(text);
+    pub(crate) fn note_write(&self, note: &Note) {
+        self.host.note_write(note);
     }
 
     /// The last process, which may have ended.

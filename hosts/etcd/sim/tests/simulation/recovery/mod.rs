@@ -6,7 +6,6 @@
 
 use lessor_server::knobs::{LISTED_LEASES, SNAPSHOT_CHUNK_BYTES};
 use lessor_sim::Simulation;
-use lessor_sim::server::{Note, NoteKind};
 
 use self::run::{Rule, Run, Verdict};
 
@@ -44,9 +43,7 @@ fn recovery_rules() {
             std::future::pending().await
         });
     for rule in Rule::ALL {
-        simulation = simulation.property(&format!("{rule:?}"), move |it| {
-            Some(Note::new(NoteKind::Error, it.violation_of(rule)?))
-        });
+        simulation = simulation.property(&format!("{rule:?}"), move |it| it.violation_of(rule));
     }
     simulation.finally("Progress", |it| matches!(it, Verdict::Passed)).seeds(0..24).run();
 }

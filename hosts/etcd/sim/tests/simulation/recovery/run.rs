@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use lessor_sim::Client;
 use lessor_sim::machine::Host;
+use lessor_sim::server::{Note, NoteKind};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
 use tokio::time::sleep;
@@ -37,13 +38,13 @@ pub(crate) enum Verdict {
     #[default]
     Open,
     Passed,
-    Violated(Rule, String),
+    Violated(Rule, Note),
 }
 
 impl Verdict {
-    pub(crate) fn violation_of(&self, rule: Rule) -> Option<String> {
+    pub(crate) fn violation_of(&self, rule: Rule) -> Option<Note> {
         match self {
-            Self::Violated(violated, what) => (*violated == rule).then(|| what.clone()),
+            Self::Violated(violated, note) => (*violated == rule).then(|| note.clone()),
             Self::Open | Self::Passed => None,
         }
     }
@@ -118,9 +119,13 @@ impl Run {
 
     /// Records a violation, which ends the run. Never returns.
     pub(crate) async fn fail<T>(&self, rule: Rule, what: impl Display) -> T {
+        self.fail_with(rule, Note::new(NoteKind::Error, what.to_string())).await
+    }
+
+    pub(crate) async fn fail_with<T>(&self, rule: Rule, note: Note) -> T {
         self.operator.state(|verdict| {
             if !matches!(verdict, Verdict::Violated(..)) {
-                *verdict = Verdict::Violated(rule, what.to_string());
+                *verdict = Verdict::Violated(rule, note);
             }
         });
         std::future::pending().await

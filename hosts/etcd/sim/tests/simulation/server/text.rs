@@ -11,7 +11,7 @@ pub(crate) fn shorten(sentence: &str) -> String {
         let value = (is_word_start && (next.is_uppercase() || next == '[')).then(|| parser.value());
         match value.flatten() {
             Some(value) => {
-                text += &value.show(text.ends_with("key ") || text.ends_with("leader of "))
+                text += &value.show(text.ends_with("key ") || text.ends_with("leader of "));
             }
             None => {
                 text.push(next);
