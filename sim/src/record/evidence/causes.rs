@@ -115,7 +115,7 @@ fn describe_step(topic: Topic) -> Option<&'static str> {
         Topic::Proposal => "the member proposes it",
         Topic::Entry => "the member applies it",
         Topic::Commit => "the member commits it",
-        Topic::Response => "the member responds",
+        Topic::Response => "the member responds correctly",
         _ => return None,
     })
 }

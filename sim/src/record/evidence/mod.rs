@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::breakpoint::Position;
 use super::report::Report;
-use super::trace::{Annotation, Line, Run};
+use super::trace::{Annotation, Line, Run, Trace};
 use crate::judge::{Finding, Subject, Topic};
 
 mod causes;
@@ -45,6 +45,8 @@ pub(crate) struct Context {
 
 pub(crate) struct Evidence<'a> {
     rows: Vec<(Run<'a>, &'a Annotation)>,
+    /// The events among the rows that the checker compared, or that caused those.
+    causes: BTreeSet<u64>,
     /// What was the case at the failure, or failed to happen.
     notes: Vec<Line>,
 }
@@ -118,19 +120,23 @@ impl Failure {
 impl<'a> Evidence<'a> {
     /// The evidence of a run's failure; for a run without one, what its clients did last.
     pub(crate) fn of(report: &'a Report) -> Self {
-        let context = report.trace.context();
+        Self::select(&report.trace, report.failed_at())
+    }
+
+    fn select(trace: &'a Trace, end: Duration) -> Self {
+        let context = trace.context();
         let mut failures = context.failures.clone();
         if failures.is_empty() {
             let position = Position { step: u64::MAX, ..Position::default() };
             failures.push(Failure {
-                at: report.failed_at(),
+                at: end,
                 position,
                 event: None,
                 subjects: vec![Subject::AllClients],
             });
         }
         let at = failures[0].at;
-        let lines = Vec::from_iter(report.trace.annotated().filter(|it| failures[0].follows(*it)));
+        let lines = Vec::from_iter(trace.annotated().filter(|it| failures[0].follows(*it)));
         let failures = Vec::from_iter(failures.into_iter().map(|it| it.with_last_call(&lines)));
 
         let mut notes = context.conditions.clone();
@@ -140,6 +146,7 @@ impl<'a> Evidence<'a> {
             required.extend(found.lines);
             notes.extend(found.missing.filter(|note| !notes.contains(note)));
         }
+        let causes = required.iter().filter_map(|line: &usize| lines[*line].1.event).collect();
         let repeats = fold::fold(&lines, &required);
         for failure in &failures {
             required.extend(quota::select(failure, &lines, &repeats));
@@ -150,7 +157,11 @@ impl<'a> Evidence<'a> {
             (Run { line, count: repeat.count, last: lines[repeat.last].0.at }, note)
         };
         let note = |words| Line { at, member: None, kind: "note", words };
-        Self { rows: shown.map(row).collect(), notes: notes.into_iter().map(note).collect() }
+        Self {
+            rows: shown.map(row).collect(),
+            causes,
+            notes: notes.into_iter().map(note).collect(),
+        }
     }
 
     pub(crate) fn lines(&self) -> impl DoubleEndedIterator<Item = &'a Line> {
@@ -182,6 +193,7 @@ impl<'a> Evidence<'a> {
                 "t": u64::try_from(run.line.at.as_nanos()).unwrap_or(u64::MAX),
                 "m": run.line.member.map(|(member, _)| member.0),
                 "text": run.text(),
+                "cause": note.event.is_some_and(|event| self.causes.contains(&event)),
                 "turn": matches!(note.tag.topic, Topic::Fault | Topic::Leadership | Topic::Process),
             })
         });

@@ -4,9 +4,6 @@ use lessor::LeaseId;
 
 use super::*;
 use crate::record::tag::Tag;
-use crate::record::trace::Trace;
-use crate::scenario::Script;
-use crate::world::World;
 
 /// The role of member 1, and its follower 2.
 const LEADER: Option<(MemberId, char)> = Some((MemberId(1), 'P'));
@@ -42,10 +39,8 @@ impl Story {
         let failure =
             Failure { at: Duration::MAX, subjects: subjects.into(), ..Failure::default() };
         let context = Context { failures: vec![failure], ..Context::default() };
-        let scenario = Script::from_toml("x", "schema = 1\nduration = '1s'").unwrap();
         let trace = self.0.clone().with_context(context);
-        let report = Report { trace, ..World::new(&scenario).report() };
-        Evidence::of(&report).rows.iter().map(|(run, _)| run.text()).collect()
+        Evidence::select(&trace, Duration::MAX).rows.iter().map(|(run, _)| run.text()).collect()
     }
 }
 

@@ -39,7 +39,7 @@ function selftest(page, opened) {
   check(document.querySelectorAll('#stops button').length === view.lanes.length, 'Tab stops at every lane');
   const lane = view.lanes.find((of) => of.kind === 'member' && of.events.length), e = lane.events[0];
   check(view.hit(view.x(e.t), view.place(e)) !== null, 'a point of a lane is an event');
-  if (model.violations.length) {
+  if (page.violation) {
     press('v');
     const stories = document.querySelectorAll('#story .step').length;
     check(stories > 1, `the story has ${stories} steps`);

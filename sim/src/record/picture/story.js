@@ -3,18 +3,25 @@
 // The number of steps that a window shows without scrolling.
 const most = () => (innerHeight < 800 ? 9 : 12);
 
-// Returns the sections of the story. A step has an event, or a time and a text. Unless `whole` is set, only the last
-// steps are listed.
+// Returns the sections of the story. A step has an event, or a time and a text. Unless `whole` is set, only as many
+// steps as fit are listed.
 function tell(model, violation, whole) {
   // A page that is drawn from a bare events file has only the causes of the failure.
   const { rows, notes } = model.header.evidence ?? { rows: violation.because.map((n) => ({ n })), notes: [] };
-  const step = ({ n, t, m, text, turn }) => ({ e: n == null ? null : byN(model, n), t, m, text, kind: turn ? 'turn' : '' });
+  const step = ({ n, t, m, text, cause, turn }) => ({ e: n == null ? null : byN(model, n), t, m, text, cause, kind: turn ? 'turn' : '' });
   const steps = rows.filter(({ n }) => n !== violation.n).map(step);
   return [
-    { title: 'evidence', steps: whole ? steps : steps.filter(({ e }) => e).slice(-most()) },
+    { title: 'evidence', steps: whole ? steps : shortened(steps.filter(({ e }) => e)) },
     { title: 'at the failure', steps: notes.map((text) => ({ text, kind: 'missing' })) },
     { title: 'violation', steps: [{ e: violation, kind: 'bad' }] },
   ].filter((section) => section.steps.length);
+}
+
+// The last steps that fit. Causes, faults and role changes take precedence over the rest.
+function shortened(steps) {
+  const isKey = (step) => step.cause || step.kind === 'turn';
+  const kept = [...steps.filter((step) => !isKey(step)), ...steps.filter(isKey)].slice(-most());
+  return steps.filter((step) => kept.includes(step));
 }
 
 // An event in a word or two, for below its number.
