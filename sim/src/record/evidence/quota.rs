@@ -69,6 +69,8 @@ struct Quotas<'a> {
     /// The faults that were passed so far: all, and those of the member at fault.
     faults: usize,
     local_faults: usize,
+    /// The values of `local_faults` at which a disk operation was passed.
+    disk_stretches: BTreeSet<usize>,
     /// The first calls and writes after each of the last faults.
     after_faults: BTreeSet<usize>,
     /// Whether the failure is about particular leases, keys or entries.
@@ -99,6 +101,7 @@ impl<'a> Quotas<'a> {
             applied: BTreeSet::new(),
             faults: 0,
             local_faults: 0,
+            disk_stretches: BTreeSet::new(),
             after_faults: after_faults.collect(),
             has_data,
             has_clients,
@@ -153,8 +156,10 @@ impl<'a> Quotas<'a> {
             groups.push((Group::History(topic), history_quota(topic)));
         }
         if matches!(topic, Topic::Disk | Topic::DiskWrite) {
-            let quota = if self.failure.has(Topic::Disk) && self.local_faults <= 1 { 4 } else { 0 };
-            groups.push((Group::Disk { faults: self.local_faults }, quota));
+            // A torn write may show only after another restart, so the last three stretches between faults count.
+            self.disk_stretches.insert(self.local_faults);
+            let is_shown = self.failure.has(Topic::Disk) && self.disk_stretches.len() <= 3;
+            groups.push((Group::Disk { faults: self.local_faults }, if is_shown { 4 } else { 0 }));
         } else if self.failure.has(topic) && !is_of_others {
             // A failure about a response needs the pending call, which `causes` adds, not earlier responses.
             groups.push((Group::Named(topic), if topic == Topic::Response { 0 } else { 5 }));

@@ -129,3 +129,21 @@ fn checked_response_leaves_out_unrelated_clients() {
     assert_eq!(story.evidence(&[client.clone(), Subject::LastCall]), ["b: put x", "a: get x"]);
     assert_eq!(story.evidence(&[client, Subject::AllClients]).len(), 3);
 }
+
+#[test]
+fn disk_operations_before_earlier_faults() {
+    let mut story = Story::default();
+    for round in 1..=4 {
+        story.add(LEADER, Topic::DiskWrite, &format!("write {round}"));
+        story.add(LEADER, Topic::Fault, &format!("trigger {round}"));
+        story.add(LEADER, Topic::Fault, &format!("power cut {round}"));
+    }
+    let writes = |subjects| {
+        let mut evidence = story.evidence(subjects);
+        evidence.retain(|line| line.starts_with("write"));
+        evidence
+    };
+    let subjects = [Subject::Member(MemberId(1)), Subject::Topic(Topic::Disk)];
+    assert_eq!(writes(&subjects), ["write 2", "write 3", "write 4"]);
+    assert_eq!(writes(&subjects[..1]), [""; 0]);
+}
