@@ -1,4 +1,4 @@
-//! The socket options that time out a silent connection.
+//! The socket options that decide how a connection ends.
 
 use std::time::Duration;
 
@@ -37,6 +37,8 @@ pub(crate) struct TcpOptions {
     interval_seconds: c_int,
     count: c_int,
     user_timeout_millis: c_int,
+    /// Whether `SO_LINGER` is on, with a time of zero.
+    pub(crate) resets_on_close: bool,
 }
 
 /// The defaults of Linux.
@@ -49,6 +51,7 @@ impl Default for TcpOptions {
             interval_seconds: 75,
             count: 9,
             user_timeout_millis: 0,
+            resets_on_close: false,
         }
     }
 }

@@ -2,6 +2,7 @@
 //! unchanged or uses them as libc would.
 
 use std::ffi::{CStr, CString};
+use std::io::Write as _;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicPtr, Ordering};
 use std::sync::{Arc, Mutex};
@@ -11,7 +12,7 @@ use libc::{
     addrinfo, c_char, c_int, c_long, c_void, sockaddr, sockaddr_in, sockaddr_in6, socklen_t,
 };
 
-use crate::process::{Call, Process, is_seeded, lock, may_start_thread};
+use crate::process::{Call, Process, is_seeded, lock, may_exit, may_start_thread};
 use crate::sys::Errno;
 
 /// Defines a function of libc. In its body, the name after `as` calls libc's own.
@@ -90,6 +91,14 @@ overrides! {
         let Some((process, inode)) = simulated(fd) else { return real(fd, level, name, value, length) };
         if value.is_null() || (length as usize) < size_of::<c_int>() {
             return 0;
+        }
+        if (level, name) == (libc::SOL_SOCKET, libc::SO_LINGER) {
+            // The kernel checks the length, and keeps the value for `getsockopt`.
+            let result = real(fd, level, name, value, length);
+            if result == 0 {
+                process.set_linger(inode, value.cast::<libc::linger>().read_unaligned());
+            }
+            return result;
         }
         result(process.set_option(inode, level, name, value.cast::<c_int>().read_unaligned()).map(|()| 0))
     }
@@ -198,8 +207,16 @@ overrides! {
 
     // std has begun to shut down, and would block a second exit for ever, so the remaining tests cannot run.
     fn exit as real(code: c_int) -> ! {
-        let Some(process) = Process::current() else { real(code) };
-        (process.settings.on_exit)(code);
+        match Process::current() {
+            Some(process) => (process.settings.on_exit)(code),
+            None if may_exit() => real(code),
+            // libtest's captured output would be lost.
+            None => drop(writeln!(
+                std::io::stderr(),
+                "\n`process::exit({code})` was called during a simulation, outside any client's tasks. It ends all \
+                 tests of this program, so they fail. Return or panic instead"
+            )),
+        }
         libc::_exit(TEST_FAILED)
     }
 }

@@ -16,6 +16,7 @@ thread_local! {
     /// Guards `CURRENT`, whose first use on a thread allocates to register a destructor. This flag has no destructor.
     static HAS_ENTERED: Cell<bool> = const { Cell::new(false) };
     static IS_SIMULATION: Cell<bool> = const { Cell::new(false) };
+    static MAY_EXIT: Cell<bool> = const { Cell::new(true) };
 }
 
 /// What a process knows of its surroundings.
@@ -136,6 +137,15 @@ impl Drop for Entered {
 /// [admits](Process::admit_thread), and its random numbers are seeded even while no process is running.
 pub fn enter_simulation() {
     IS_SIMULATION.set(true);
+}
+
+/// Makes an `exit` on this thread fail the test program, whatever its code.
+pub fn forbid_exit() {
+    MAY_EXIT.set(false);
+}
+
+pub(crate) fn may_exit() -> bool {
+    MAY_EXIT.get()
 }
 
 /// Whether this thread's random numbers are seeded. That holds outside a process too, because members and clients share

@@ -24,7 +24,7 @@ pub(crate) struct Sockets {
     open: BTreeMap<u64, Socket>,
     /// The number of duplicate descriptors of each socket, keyed by inode.
     duplicates: BTreeMap<u64, usize>,
-    listeners: BTreeMap<u16, Weak<Queue>>,
+    listeners: BTreeMap<SocketAddr, Weak<Queue>>,
     ports_used: usize,
 }
 
@@ -115,8 +115,16 @@ impl Queue {
 }
 
 impl Sockets {
-    fn is_listening(&self, port: u16) -> bool {
-        self.listeners.get(&port).and_then(Weak::upgrade).is_some_and(|queue| queue.is_open())
+    /// Whether a listener has this port, on an address that overlaps this one. IPv6's wildcard includes IPv4.
+    fn is_in_use(&self, address: SocketAddr) -> bool {
+        let covers = |all: &SocketAddr, one: &SocketAddr| {
+            all.ip() == one.ip() || all.ip().is_unspecified() && (all.is_ipv6() || one.is_ipv4())
+        };
+        self.listeners.iter().any(|(bound, queue)| {
+            bound.port() == address.port()
+                && (covers(bound, &address) || covers(&address, bound))
+                && queue.upgrade().is_some_and(|queue| queue.is_open())
+        })
     }
 
     fn ephemeral_port(&mut self) -> u16 {
@@ -148,7 +156,7 @@ impl Process {
         let ip = address.ip();
         if !ip.is_unspecified() && !ip.is_loopback() && ip != self.settings.address {
             return Err(libc::EADDRNOTAVAIL);
-        } else if sockets.is_listening(address.port()) {
+        } else if sockets.is_in_use(address) {
             return Err(libc::EADDRINUSE);
         } else if address.port() == 0 {
             address.set_port(sockets.ephemeral_port());
@@ -162,7 +170,7 @@ impl Process {
         let (local, signal) = Self::take_new(sockets, inode, libc::EINVAL)?;
         let status = signal.status.clone();
         let queue = Arc::new(Queue { signal, connections: Mutex::default() });
-        sockets.listeners.insert(local.port(), Arc::downgrade(&queue));
+        sockets.listeners.insert(local, Arc::downgrade(&queue));
         sockets
             .open
             .insert(inode, Socket { local, state: State::Listening(queue.clone()), status });
@@ -176,15 +184,19 @@ impl Process {
         is_nonblocking: bool,
     ) -> Result<(RawFd, SocketAddr), Errno> {
         self.require_nonblocking(fd, "accept")?;
-        let (port, next) = match lock(&self.sockets).open.get(&inode) {
+        let (bound, next) = match lock(&self.sockets).open.get(&inode) {
             Some(Socket { local, state: State::Listening(queue), .. }) => {
-                (local.port(), lock(&queue.connections).pop_front())
+                (*local, lock(&queue.connections).pop_front())
             }
             _ => return Err(libc::EINVAL),
         };
         let Accepted { near, peer, status } = next.ok_or(libc::EAGAIN)?;
         sys::discard_byte(fd);
-        let local = self.local_address(peer, port);
+        let local = if bound.ip().is_unspecified() {
+            self.local_address(peer, bound.port())
+        } else {
+            bound
+        };
         let socket = Socket { local, state: State::Connected(peer), status };
         Ok((self.add(near, is_nonblocking, socket)?, peer))
     }
@@ -225,7 +237,10 @@ impl Process {
                     let _ = near.shutdown(Shutdown::Both);
                 }
             }
-            Some(Socket { status, .. }) => lock(status).is_aborted = sys::has_unread_bytes(fd),
+            Some(Socket { status, .. }) => {
+                let mut status = lock(status);
+                status.is_aborted = status.options.resets_on_close || sys::has_unread_bytes(fd);
+            }
             None => {}
         }
         socket.is_some()
@@ -272,6 +287,13 @@ impl Process {
             watcher.iter().for_each(std::task::Waker::wake_by_ref);
         }
         Ok(())
+    }
+
+    pub(crate) fn set_linger(&self, inode: u64, linger: libc::linger) {
+        if let Some(socket) = lock(&self.sockets).open.get(&inode) {
+            lock(&socket.status).options.resets_on_close =
+                linger.l_onoff != 0 && linger.l_linger == 0;
+        }
     }
 
     fn add(&self, near: UnixStream, is_nonblocking: bool, socket: Socket) -> Result<RawFd, Errno> {

@@ -31,7 +31,7 @@ pub struct Wire {
 pub(crate) struct Status {
     /// The error that has ended the connection or the attempt. It is cleared once the process has seen it.
     pub(crate) error: Errno,
-    /// The process has closed the socket with unread bytes, which resets a connection.
+    /// The process has closed the socket with unread bytes or without lingering, which resets a connection.
     pub(crate) is_aborted: bool,
     pub(crate) options: TcpOptions,
     /// Woken when the options change.

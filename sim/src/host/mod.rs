@@ -1,6 +1,5 @@
 //! Runs scenarios under madsim. Each member is a node with the scenario's host, store and log, on a disk that can fail.
 
-use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak, mpsc};
@@ -14,7 +13,7 @@ use crate::judge::Kind;
 use crate::model::clock::Clock;
 use crate::record::events::Detail;
 use crate::record::evidence::Evidence;
-use crate::record::report::{Panic, Report};
+use crate::record::report::Report;
 use crate::record::trace::Focus;
 use crate::scenario::{Scenario, Script};
 pub use crate::world::{Fork, Recording};
@@ -40,6 +39,7 @@ mod log;
 mod metrics;
 mod mistakes;
 mod operator;
+mod panics;
 mod platform;
 mod raft;
 mod reopen;
@@ -81,7 +81,7 @@ pub struct Options {
     pub fork: Option<Fork>,
     /// Enables the event log, with this detail. Its focus replaces `focus`.
     pub events: Option<Detail>,
-    /// Set it to cancel the run, whose report is then meaningless.
+    /// Set it to cancel the run, which then counts as stopped.
     pub give_up: Option<Arc<AtomicBool>>,
 }
 
@@ -173,7 +173,6 @@ impl Testbed {
         if let Err(unknown) = self.validate_script(scenario) {
             panic!("{unknown}");
         }
-        catch_panics();
         world.set_checkers(self.checkers());
         if !self.guarantees(&scenario.host).durability {
             world.set_volatile();
@@ -213,7 +212,8 @@ impl Testbed {
         // Hash keys and RNGs are thread-local, so each replay needs a new thread.
         let thread = std::thread::spawn(move || {
             let _is_running = is_running;
-            PANIC.set(Some(None));
+            panics::enter_replay();
+            app::forbid_exit();
             lessor::knobs::set(knobs);
             let mut config = madsim::Config::default();
             config.net.send_latency = latency.start..latency.end + Duration::from_nanos(1);
@@ -237,12 +237,12 @@ impl Testbed {
                     .await
                 })
             };
-            let ended = std::panic::catch_unwind(std::panic::AssertUnwindSafe(run));
-            let panic = PANIC.replace(Some(None)).flatten().filter(|_| ended.is_err());
+            let ended = panics::catch(run);
             let report = {
                 let mut world = lock(&world);
-                if let Some(panic) = panic {
-                    world.panicked(panic);
+                match &ended {
+                    Ok(_) => world.stop_unless_ended(),
+                    Err(panic) => world.panicked(panic.clone()),
                 }
                 let mut report = world.report();
                 report.events = world.take_events(&report);
@@ -250,8 +250,7 @@ impl Testbed {
             };
             if let Ok(cluster) = ended {
                 // Nothing after the end of the run counts, not even a panic.
-                let kill = || runtime.block_on(cluster.kill_all());
-                let _ = std::panic::catch_unwind(std::panic::AssertUnwindSafe(kill));
+                let _ = panics::catch(|| runtime.block_on(cluster.kill_all()));
             }
             report
         });
@@ -285,11 +284,6 @@ fn abort_text(world: &Mutex<World>, client: Option<usize>, what: &str) -> String
     format!("seed {}: {who} {what}.\n\n{}", report.seed, Evidence::of(&report).to_text(""))
 }
 
-/// Takes the first panic of this run, if the caller handles it.
-fn take_panic(is_handled: impl FnOnce(&mut Panic) -> bool) -> Option<Panic> {
-    PANIC.with_borrow_mut(|kept| kept.as_mut()?.take_if(is_handled))
-}
-
 /// Replays the recording of a real engine. Returns the report, and the lines of a summary.
 ///
 /// # Errors
@@ -304,7 +298,6 @@ pub fn replay_recording(
     recording: &Recording,
     options: &Options,
 ) -> Result<(Report, Vec<String>), String> {
-    catch_panics();
     let mut recorded = Recorded::new(recording)?;
     match &options.events {
         None => recorded.set_focus(&options.focus),
@@ -313,10 +306,8 @@ pub fn replay_recording(
     let recorded = Arc::new(Mutex::new(recorded));
     let inside = recorded.clone();
     let thread = std::thread::spawn(move || {
-        PANIC.set(Some(None));
-        let run = || lock(&inside).run();
-        let panicked = std::panic::catch_unwind(std::panic::AssertUnwindSafe(run)).is_err();
-        PANIC.take().flatten().filter(|_| panicked)
+        panics::enter_replay();
+        panics::catch(|| lock(&inside).run()).err()
     });
     let panic = thread.join().expect("every panic inside was caught");
     let mut recorded = lock(&recorded);
@@ -324,34 +315,6 @@ pub fn replay_recording(
         recorded.panicked(panic);
     }
     Ok((recorded.report(), recorded.summary().collect()))
-}
-
-thread_local! {
-    /// `Some` on a replay's thread, with its first panic.
-    static PANIC: RefCell<Option<Option<Panic>>> = const { RefCell::new(None) };
-    /// Set by every panic on this thread, even one that is caught.
-    static HAS_PANICKED: Cell<bool> = const { Cell::new(false) };
-}
-
-/// Installs a hook that keeps the panics of replays for their reports, and prints all others.
-fn catch_panics() {
-    static ONCE: std::sync::Once = std::sync::Once::new();
-    ONCE.call_once(|| {
-        let print = std::panic::take_hook();
-        std::panic::set_hook(Box::new(move |info| {
-            HAS_PANICKED.set(true);
-            PANIC.with_borrow_mut(|kept| match kept {
-                None => print(info),
-                Some(Some(_)) => {}
-                Some(first) => {
-                    let message = info.payload_as_str().unwrap_or("without a message").to_owned();
-                    let at = info.location().map(|at| (at.file().to_owned(), at.line()));
-                    let (file, line) = at.unwrap_or_default();
-                    *first = Some(Panic { message, file, line });
-                }
-            });
-        }));
-    });
 }
 
 /// The state that all tasks of the simulation share.

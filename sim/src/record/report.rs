@@ -85,7 +85,7 @@ pub struct FaultCount {
 pub struct Panic {
     /// The panic message.
     pub message: String,
-    /// The source file.
+    /// The source file; empty if it is unknown.
     pub file: String,
     /// The source line.
     pub line: u32,
@@ -105,6 +105,9 @@ impl Panic {
 impl fmt::Display for Panic {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { message, file, line } = self;
+        if file.is_empty() {
+            return write!(f, "panicked: {message}");
+        }
         write!(f, "panicked at {}:{line}: {message}", portable(file))
     }
 }
@@ -179,7 +182,7 @@ impl Report {
         let unsafe_run = self.violations.iter().any(|violation| !violation.property.is_liveness());
         if self.panic.as_ref().is_some_and(Panic::is_of_testbed) {
             Verdict::Testbed
-        } else if unsafe_run || !self.unmet.is_empty() {
+        } else if unsafe_run || !self.unmet.is_empty() || self.is_only_panic() {
             Verdict::Safety
         } else if !self.violations.is_empty() {
             Verdict::Liveness
@@ -190,6 +193,11 @@ impl Report {
         } else {
             Verdict::Clean
         }
+    }
+
+    /// Whether the run has panicked, and no violation says so.
+    fn is_only_panic(&self) -> bool {
+        self.panic.is_some() && self.violations.is_empty()
     }
 
     /// Whether the run checked that a healthy majority leaves nothing pending. The check needs an `[ending]`, or a long
@@ -250,7 +258,8 @@ impl Report {
     /// One sentence for each failure.
     pub fn findings(&self) -> impl Iterator<Item = String> {
         // A panic of the code under test is already among the violations.
-        let panic = self.panic.iter().filter(|panic| panic.is_of_testbed()).map(Panic::to_string);
+        let is_unlisted = |panic: &&Panic| panic.is_of_testbed() || self.is_only_panic();
+        let panic = self.panic.iter().filter(is_unlisted).map(Panic::to_string);
         let violations = self.violations.iter().map(ToString::to_string);
         let came_first = |deviation: &&Violation| {
             self.violations.first().is_none_or(|violation| deviation.at < violation.at)

@@ -1,12 +1,14 @@
 //! Diagnoses clients that are stuck at the end of a run. A longer run tells whether they ever recover.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
+use std::sync::Mutex;
 use std::time::Duration;
 
 use super::failure::Failure;
 use super::job::{Checks, Job, Outcome};
 use super::runner::{Runner, warn};
+use crate::campaign::pool;
 use crate::scenario::Script;
 use crate::world::Warning;
 
@@ -17,24 +19,21 @@ const LONGEST_RECOVERY: Duration = Duration::from_secs(1_200);
 /// Most slow clients recover within this time, so this cheaper run is tried first.
 const SHORT_RECOVERY: Duration = Duration::from_secs(60);
 const PRECISION: Duration = Duration::from_secs(5);
-/// The maximum number of seeds that get a longer run, for each kind of warning.
-const CANDIDATES: usize = 20;
+/// The kind of the warning about a client that returns right after its start.
+pub(super) const EARLY_EXIT: &str = "early-exit";
 
 impl Runner {
-    /// Prints the first lasting warning of each kind. If the test denies warnings, returns them as failures instead.
+    /// Prints the first lasting warning of each kind, the gravest kind first. If the test denies warnings, returns them as failures instead.
     pub(super) fn report_warnings(
         &self,
         known: &[String],
     ) -> Result<Vec<(String, Failure)>, Failure> {
-        let mut kinds = Vec::from_iter(std::mem::take(&mut self.totals().warnings));
-        kinds.retain(|(kind, _)| self.wants(kind) && !known.contains(kind));
-        kinds.sort_by_key(|(_, seeds)| seeds.keys().next().copied());
+        let mut candidates = Vec::from_iter(std::mem::take(&mut self.totals().warnings));
+        candidates.iter_mut().for_each(|(_, all)| all.retain(|it| !known.contains(&it.kind)));
+        let mut lasting = self.first_lasting(&candidates)?;
         let mut failures = Vec::new();
-        for (kind, seeds) in kinds {
-            let Some((seed, warning)) = self.first_lasting(seeds.into_iter().take(CANDIDATES))?
-            else {
-                continue;
-            };
+        for (seed, warning) in self.warnings.iter().filter_map(|kind| lasting.remove(*kind)) {
+            let kind = warning.kind.clone();
             if !self.denies_warnings {
                 self.warn_of_client(&format!(
                     "seed {seed}: {warning}\n  Add `.deny_warnings()` to the simulation to shrink and explain this, or \
@@ -73,10 +72,49 @@ impl Runner {
         !self.deployed.left_out.iter().any(|it| it == kind)
     }
 
-    /// Whether the warning's client is still stuck in the same way when the run is extended by `LONGEST_RECOVERY`.
-    pub(super) fn is_lasting(&self, scenario: &Script, warning: &Warning) -> Result<bool, Failure> {
-        let persists = |extra| Ok(find(&self.run_longer(scenario, extra)?, warning).is_some());
-        Ok(persists(SHORT_RECOVERY)? && persists(LONGEST_RECOVERY)?)
+    /// Warns of each client that has ended its own tasks by returning at once. A test that denies warnings fails if that
+    /// leaves it nothing to check.
+    pub(super) fn check_early_exits(&self) -> Result<(), Failure> {
+        let Some(survey) = self.surveyed.as_ref().filter(|_| self.wants(EARLY_EXIT)) else {
+            return Ok(());
+        };
+        let abandoned = &survey.summary.abandoned;
+        let is_vacuous =
+            abandoned.len() == self.deployed.clients.len() && self.is_exercised.is_none();
+        for (client, place) in abandoned {
+            let text = format!(
+                "client {client:?} returns `Ok` within a second of its start. That ends its process, and so the task \
+                 that it has spawned at {place}. The test proves nothing about that task: end the client with \
+                 `std::future::pending().await`, or accept this with `.leave_out([{EARLY_EXIT:?}])`"
+            );
+            if is_vacuous && self.denies_warnings {
+                return Err(Failure {
+                    invariant: Some(EARLY_EXIT.to_owned()),
+                    ..Failure::other(text)
+                });
+            }
+            self.warn_of_client(&text);
+        }
+        Ok(())
+    }
+
+    /// Returns the wanted warnings whose client does not recover when the run is extended by `LONGEST_RECOVERY`, the
+    /// gravest first.
+    pub(super) fn lasting(
+        &self,
+        scenario: &Script,
+        warnings: &[Warning],
+    ) -> Result<Vec<Warning>, Failure> {
+        let mut left = Vec::from_iter(warnings.iter().filter(|it| self.wants(&it.kind)).cloned());
+        for extra in [SHORT_RECOVERY, LONGEST_RECOVERY] {
+            if !left.is_empty() {
+                let longer = self.run_longer(scenario, extra)?;
+                // A run that has failed before its end shows no recovery.
+                left.retain(|it| !longer.summary.is_complete || find(&longer, it).is_some());
+            }
+        }
+        left.sort_by_key(|warning| self.warnings.iter().position(|kind| *kind == warning.kind));
+        Ok(left)
     }
 
     /// Returns hints on why a `finally` condition has failed.
@@ -108,23 +146,41 @@ impl Runner {
         Ok(text)
     }
 
+    /// Returns the lowest seed with a lasting warning of each kind. `candidates` is sorted by seed.
     fn first_lasting(
         &self,
-        candidates: impl Iterator<Item = (u64, Warning)>,
-    ) -> Result<Option<(u64, Warning)>, Failure> {
-        for (seed, warning) in candidates {
-            if self.is_lasting(&self.scenario(seed), &warning)? {
-                return Ok(Some((seed, warning)));
+        candidates: &[(u64, Vec<Warning>)],
+    ) -> Result<BTreeMap<String, (u64, Warning)>, Failure> {
+        let results = Mutex::new(BTreeMap::<u64, Result<Vec<Warning>, Failure>>::new());
+        let results = || results.lock().expect("no holder panics");
+        pool::each(self.invocation.threads, |number| {
+            let next = usize::try_from(number).ok().and_then(|number| candidates.get(number));
+            let Some((seed, warnings)) = next else { return false };
+            let mut open = warnings.clone();
+            for (_, earlier) in results().range(..seed) {
+                let Ok(found) = earlier else { return false };
+                open.retain(|warning| found.iter().all(|it| it.kind != warning.kind));
+            }
+            let lasting = self.lasting(&self.scenario(*seed), &open);
+            if !lasting.as_ref().is_ok_and(Vec::is_empty) {
+                results().insert(*seed, lasting);
+            }
+            true
+        });
+        let mut first = BTreeMap::new();
+        for (seed, lasting) in std::mem::take(&mut *results()) {
+            for warning in lasting? {
+                first.entry(warning.kind.clone()).or_insert((seed, warning));
             }
         }
-        Ok(None)
+        Ok(first)
     }
 
     fn report_warning(&self, seed: u64, warning: &Warning) -> Result<Failure, Failure> {
         let original = self.scenario(seed);
         let is_same = |outcome: &Outcome| !outcome.has_failed() && find(outcome, warning).is_some();
         let (mut scenario, _) = self.shrink(&original, &CHECK_CLIENTS, &is_same);
-        if !self.is_lasting(&scenario, warning)? {
+        if self.lasting(&scenario, std::slice::from_ref(warning))?.is_empty() {
             scenario = Script { story: scenario.story, ..original };
         }
         let outcome = self.check(&scenario, true)?;

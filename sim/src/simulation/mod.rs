@@ -13,6 +13,7 @@ pub use self::failure::Failure;
 use self::invocation::Invocation;
 use self::isolation::Isolation;
 use self::job::Executor;
+use self::liveness::EARLY_EXIT;
 use self::runner::{Mode, Runner};
 use crate::generate::{Deployed, Plan};
 use crate::host::Testbed;
@@ -49,7 +50,7 @@ pub struct Simulation<S> {
     regressions: Option<PathBuf>,
     is_on_raft: bool,
     behaviours: &'static [Behaviour],
-    /// The kinds of warnings that the simulation's monitor can give.
+    /// The kinds of warnings that the simulation's monitor can give, the gravest first.
     warnings: &'static [&'static str],
     left_out: Vec<String>,
     keeps_going: bool,
@@ -229,7 +230,7 @@ impl<S: Debug + Send + 'static> Simulation<S> {
         Self { behaviours, ..self }
     }
 
-    /// Gives each run a monitor, which has these kinds of warnings. Not a stable API.
+    /// Gives each run a monitor, which has these kinds of warnings, the gravest first. Not a stable API.
     #[doc(hidden)]
     pub fn monitor(
         mut self,
@@ -405,7 +406,7 @@ impl<S: Debug + Send + 'static> Simulation<S> {
             behaviours: self.behaviours,
             left_out: self.left_out,
         };
-        let kinds = [&deployed.kinds(), self.warnings].concat();
+        let kinds = [&deployed.kinds(), self.warnings, &[EARLY_EXIT]].concat();
         if let Some(unknown) = deployed.left_out.iter().find(|it| !kinds.contains(&it.as_str())) {
             return Err(Failure::other(format!(
                 "`leave_out` does not know {unknown:?}; use one of {}",
@@ -423,6 +424,7 @@ impl<S: Debug + Send + 'static> Simulation<S> {
             follows_ttls: self.duration.is_none(),
             keeps_going: self.keeps_going,
             denies_warnings: self.denies_warnings,
+            warnings: self.warnings,
             surveyed: None,
             invocation,
             is_exercised,

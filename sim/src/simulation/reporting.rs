@@ -51,17 +51,20 @@ impl Runner {
         outcome: &Outcome,
         file: &Path,
     ) -> Result<Option<(String, Failure)>, Failure> {
-        let explain = |warning| self.explain(scenario, outcome, Ok(file.to_owned()), warning);
         if outcome.has_failed() {
-            return Ok(Some((outcome.fingerprint.clone(), explain(None)?)));
+            return Ok(Some((
+                outcome.fingerprint.clone(),
+                self.explain(scenario, outcome, Ok(file.to_owned()), None)?,
+            )));
         }
-        for warning in outcome.summary.warnings.iter().filter(|it| self.wants(&it.kind)) {
-            if self.is_lasting(scenario, warning)? {
-                if self.denies_warnings {
-                    return Ok(Some((warning.kind.clone(), explain(Some(warning))?)));
-                }
-                self.warn_of_client(&format!("{}: {warning}", file.display()));
+        for warning in &self.lasting(scenario, &outcome.summary.warnings)? {
+            if self.denies_warnings {
+                return Ok(Some((
+                    warning.kind.clone(),
+                    self.explain(scenario, outcome, Ok(file.to_owned()), Some(warning))?,
+                )));
             }
+            self.warn_of_client(&format!("{}: {warning}", file.display()));
         }
         if let Some(warning) = outcome.idle_faults.warning(&scenario.story) {
             warn(&format!("{}: {warning}", file.display()));

@@ -39,6 +39,8 @@ pub(super) struct Runner {
     pub(super) follows_ttls: bool,
     pub(super) keeps_going: bool,
     pub(super) denies_warnings: bool,
+    /// The kinds of the monitor's warnings, the gravest first.
+    pub(super) warnings: &'static [&'static str],
     /// The outcome of the survey run, which finds the windows that faults aim at.
     pub(super) surveyed: Option<Outcome>,
     pub(super) invocation: Invocation,
@@ -66,8 +68,8 @@ pub(super) struct Totals {
     client_errors: BTreeMap<String, u64>,
     /// The sum of the trace hashes.
     hash: u128,
-    /// The warnings, by kind and seed. A longer run may still refute them.
-    pub(super) warnings: BTreeMap<String, BTreeMap<u64, Warning>>,
+    /// The warnings of each seed that has any. A longer run may still refute them.
+    pub(super) warnings: BTreeMap<u64, Vec<Warning>>,
     /// The clients whose own code has opened a connection.
     pub(super) connected: BTreeSet<String>,
     /// Whether a warning about a client was printed.
@@ -79,9 +81,8 @@ impl Totals {
         for (error, count) in &outcome.summary.errors {
             *self.client_errors.entry(error.clone()).or_default() += count;
         }
-        for warning in &outcome.summary.warnings {
-            let seeds = self.warnings.entry(warning.kind.clone()).or_default();
-            seeds.entry(outcome.seed).or_insert_with(|| warning.clone());
+        if !outcome.summary.warnings.is_empty() {
+            self.warnings.insert(outcome.seed, outcome.summary.warnings.clone());
         }
         self.connected.extend(outcome.summary.connected.iter().cloned());
         let hash = u128::from_str_radix(&outcome.hash, 16).expect("it is hexadecimal");
@@ -114,6 +115,7 @@ impl Runner {
             failures.extend(self.report_warnings(&known)?);
         }
         Failure::combine(failures.into_iter().map(|(_, failure)| failure).collect())?;
+        self.check_early_exits()?;
         self.check_vacuity()?;
         let Invocation { files, seeds, .. } = &self.invocation;
         let Totals { client_errors, hash, has_warned, .. } = &*self.totals();

@@ -130,8 +130,11 @@ impl World {
         self.report_violation(Finding::new(Property::S12, what));
     }
 
-    /// The run has ended in a panic.
+    /// Fails the run with a panic, unless an earlier one has.
     pub(crate) fn panicked(&mut self, panic: Panic) {
+        if self.observers.has_panic() {
+            return;
+        }
         if !panic.is_of_testbed() {
             self.emit(None, Kind::Panicked(&panic.to_string()));
         }

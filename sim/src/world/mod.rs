@@ -259,6 +259,7 @@ impl World {
         if self.now() >= self.scenario.duration
             && self.run.phase() != Phase::Audit
             && !self.has_ended()
+            && !self.clients.awaits_final_checks()
         {
             self.time_is_up();
         }
@@ -281,6 +282,13 @@ impl World {
             self.agenda.poll_timeout().into_iter().chain(self.log.consensus().poll_timeout());
         let end = (self.run.phase() != Phase::Audit).then_some(self.scenario.duration);
         next.chain(end).chain(self.run.until()).min().unwrap_or_default()
+    }
+
+    /// Marks a run that the host has left before its end as stopped, so that it cannot be clean.
+    pub(crate) fn stop_unless_ended(&mut self) {
+        if !self.has_ended() {
+            self.run.stop_at(Some(self.now()));
+        }
     }
 
     /// Ends a run that was cancelled, so that its tasks end too.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use lessor::MemberId;
 
@@ -48,13 +48,17 @@ pub(super) fn hosts(world: &World) -> BTreeMap<String, Ipv4Addr> {
 
 /// The machine that `from` reaches at this address, and its name.
 pub(super) fn find(world: &World, from: Endpoint, address: IpAddr) -> Option<(String, Endpoint)> {
-    let address = if is_local(address) { of(from).into() } else { address };
+    let address = if loopback(address).is_some() { of(from).into() } else { address };
     machines(world).find(|(_, endpoint)| of(*endpoint) == address)
 }
 
-/// Whether a connection to this address stays on the loopback interface.
-pub(super) fn is_local(address: IpAddr) -> bool {
-    address.is_loopback() || address.is_unspecified()
+/// The loopback address that a connection to this address reaches, if it stays on that interface.
+pub(super) fn loopback(address: IpAddr) -> Option<IpAddr> {
+    match address {
+        IpAddr::V4(Ipv4Addr::UNSPECIFIED) => Some(Ipv4Addr::LOCALHOST.into()),
+        IpAddr::V6(Ipv6Addr::UNSPECIFIED) => Some(Ipv6Addr::LOCALHOST.into()),
+        IpAddr::V4(_) | IpAddr::V6(_) => address.is_loopback().then_some(address),
+    }
 }
 
 fn machines(world: &World) -> impl Iterator<Item = (String, Endpoint)> {

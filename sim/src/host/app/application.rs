@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
-use std::panic::{AssertUnwindSafe, resume_unwind};
+use std::panic::AssertUnwindSafe;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
@@ -20,7 +20,7 @@ use super::net::ClientNetwork;
 use super::process::Process;
 use super::server::MachineProgram;
 use super::state::{Condition, RunState};
-use crate::host::{Shared, lock};
+use crate::host::{Shared, lock, panics};
 
 pub(crate) struct Application<S> {
     new_state: Box<dyn Fn() -> S + Send + Sync>,
@@ -159,12 +159,9 @@ impl<S: Debug + Send + 'static> AnyApplication for Application<S> {
                 let (name, main) = &self.clients[process.client];
                 let state = state.clone();
                 let network = network.clone();
-                let may_crash = process.options.allows_crashes.then(|| state.clone());
+                let may_crash = process.options.allows_crashes;
                 let running = main(Client { name: name.clone(), process, handle, state, network });
-                match may_crash {
-                    Some(state) => Box::pin(catch_crash(running, state)),
-                    None => running,
-                }
+                if may_crash { Box::pin(catch_crash(running)) } else { running }
             }),
             finish: Box::new(move |shared| {
                 // A client may use the first half of the time after the faults to recover.
@@ -178,12 +175,10 @@ impl<S: Debug + Send + 'static> AnyApplication for Application<S> {
     }
 }
 
-/// Turns a panic into an error, unless it is the simulator's own or comes from the test's closures on the state.
-async fn catch_crash<S>(main: Running, state: Arc<RunState<S>>) -> Result<(), ClientError> {
+/// Turns a panic into an error, unless it is the simulator's own.
+async fn catch_crash(main: Running) -> Result<(), ClientError> {
     AssertUnwindSafe(main).catch_unwind().await.unwrap_or_else(|payload| {
-        match crate::host::take_panic(|it| !it.is_of_testbed() && !state.value.is_poisoned()) {
-            Some(panic) => Err(panic.to_string().into()),
-            None => resume_unwind(payload),
-        }
+        let panic = panics::describe(&*payload);
+        if panic.is_of_testbed() { panics::resume(panic) } else { Err(panic.to_string().into()) }
     })
 }

@@ -3,7 +3,6 @@
 //! tokio's event loop reports its next deadline and every wake-up from outside, so timers are exact and an idle process
 //! costs nothing. It needs `--cfg tokio_unstable`, as the seed for `select!` and `watch` does.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Wake as _, Waker};
 use std::time::Duration;
@@ -13,9 +12,10 @@ use lessor::Instant;
 use tokio::runtime::{Builder, EnterGuard, Handle, RngSeed, event_loop};
 use tokio::task::coop;
 
+use super::tasks::Tasks;
 use crate::generate::draw::Draw;
 use crate::host::time::WakerSlot;
-use crate::host::{HAS_PANICKED, Shared, lock};
+use crate::host::{Shared, lock};
 use crate::model::clock::Clock;
 use crate::world::World;
 
@@ -25,8 +25,7 @@ pub(super) struct EventLoop {
     clock: Box<dyn Fn(&World) -> Clock + Send + Sync>,
     driver: Arc<WakerSlot>,
     handle: Handle,
-    /// Whether a task has ended in a panic.
-    has_failed: Arc<AtomicBool>,
+    tasks: Arc<Tasks>,
     /// `None` once the runtime is shut down.
     running: Mutex<Option<Running>>,
 }
@@ -70,24 +69,19 @@ impl EventLoop {
         configure: impl FnOnce(&mut Builder),
     ) -> Self {
         let waker = driver.clone();
-        let has_failed = Arc::<AtomicBool>::default();
-        let failed = has_failed.clone();
         let draw = (order == TaskOrder::Varied).then(|| Mutex::new(Draw::stream(seed, "order")));
         let before_poll = move || {
-            HAS_PANICKED.set(false);
             if draw.as_ref().is_some_and(|draw| lock(draw).chance(YIELD_PERCENT)) {
                 exhaust_budget();
             }
         };
         let mut builder = Builder::new_current_thread();
         configure(&mut builder);
+        let tasks = Tasks::follow(&mut builder, before_poll);
         let runtime = builder
             .enable_time()
             .start_paused(true)
             .rng_seed(RngSeed::from_bytes(&seed.to_le_bytes()))
-            // `UnhandledPanic::ShutdownRuntime` would abort the test if the other tasks' destructors wake each other.
-            .on_before_task_poll(move |_| before_poll())
-            .on_task_terminate(move |_| _ = failed.fetch_or(HAS_PANICKED.get(), Ordering::Relaxed))
             .on_work_available(move || waker.wake_by_ref())
             .build_event_loop()
             .expect("the test program has too many open files; raise `ulimit -n`");
@@ -106,7 +100,7 @@ impl EventLoop {
             last_turn: Duration::ZERO,
             busy_turns: 0,
         };
-        Self { shared, clock, driver, handle, has_failed, running: Mutex::new(Some(running)) }
+        Self { shared, clock, driver, handle, tasks, running: Mutex::new(Some(running)) }
     }
 
     /// Calls `poll` within the runtime, fires the due timers, and polls up to `tasks` tasks.
@@ -115,7 +109,7 @@ impl EventLoop {
         let Some(running) = &mut *running else { return Poll::Pending };
         let now = self.shared.now();
         let clock = (self.clock)(&self.shared.world());
-        let (output, sleep) = running.tick(clock.read(now), tasks, poll);
+        let (output, sleep) = self.tasks.during(|| running.tick(clock.read(now), tasks, poll));
         let has_waited = now - std::mem::replace(&mut running.last_turn, now) > BUSY_GAP;
         running.busy_turns = if has_waited { 0 } else { running.busy_turns + 1 };
         // Virtual time hardly passes in a busy loop, so one would hang the test.
@@ -135,9 +129,8 @@ impl EventLoop {
         output
     }
 
-    /// Whether a task has ended in a panic since the last call.
-    pub(super) fn take_task_panic(&self) -> bool {
-        self.has_failed.swap(false, Ordering::Relaxed)
+    pub(super) fn tasks(&self) -> &Tasks {
+        &self.tasks
     }
 
     pub(super) fn enter(&self) -> EnterGuard<'_> {

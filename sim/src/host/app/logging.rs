@@ -21,8 +21,14 @@ thread_local! {
 
 /// There are two dispatchers, because with a single one `tracing` disables a call site permanently if another thread
 /// reaches it first.
-static DISPATCHERS: LazyLock<[Dispatch; 2]> =
-    LazyLock::new(|| [(); 2].map(|()| tracing_subscriber::registry().with(ToTrace).into()));
+static DISPATCHERS: LazyLock<[Dispatch; 2]> = LazyLock::new(|| [(); 2].map(|()| new_dispatcher()));
+
+fn new_dispatcher() -> Dispatch {
+    let subscriber = tracing_subscriber::registry().with(ToTrace);
+    #[cfg(tokio_unstable)]
+    let subscriber = super::tasks::WithTaskSpans(subscriber);
+    subscriber.into()
+}
 
 /// Which lines a test wants. Without a filter it gets all of `tracing`, and none of `log`.
 #[derive(Clone, Default)]
@@ -61,6 +67,8 @@ pub(super) fn dispatch<T>(work: impl FnOnce() -> T) -> T {
 fn is_of_application(target: &str, level: Level) -> bool {
     match target.split("::").next() {
         Some("madsim" | "lessor" | "lessor_raft") => false,
+        // tokio's instrumentation, for its console.
+        Some("runtime" | "tokio") if level == Level::TRACE => false,
         // Transports log every frame.
         Some("h2" | "hyper" | "hyper_util" | "mio" | "tokio_util" | "tonic" | "tower") => {
             level <= Level::INFO

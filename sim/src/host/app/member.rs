@@ -37,7 +37,7 @@ pub(in crate::host) async fn on_tokio<F: Future>(
         }
         let output = system.within(|| tokio.turn(TASKS_PER_TURN, || host.as_mut().poll(cx)));
         system.finish_turn();
-        assert!(!tokio.take_task_panic(), "a task has panicked");
+        tokio.tasks().resume_panic();
         output
     });
     // A change of the clock's rate causes a turn, which rearms the timer.

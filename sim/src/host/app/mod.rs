@@ -25,6 +25,8 @@ mod system;
 #[cfg(not(all(tokio_unstable, target_os = "linux")))]
 #[path = "system/absent.rs"]
 mod system;
+#[cfg(tokio_unstable)]
+mod tasks;
 
 pub use self::addresses::member_name;
 pub(crate) use self::application::{AnyApplication, Application, Store, WrapStore};
@@ -38,7 +40,7 @@ pub use self::state::RunStatus;
 pub(crate) use self::state::{Condition, When};
 pub use self::storage::Storage;
 pub(super) use self::supervisor::Supervisor;
-pub(super) use self::system::{control_threads, reserve_descriptors};
+pub(super) use self::system::{control_threads, forbid_exit, reserve_descriptors};
 
 /// The prefix of the line in which a process of the test program reports the turn and the code of a client's `exit`.
 pub(crate) const EXIT_MARKER: &str = "lessor-sim: exit in turn ";

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::task::{Context, Poll, Wake};
@@ -54,7 +54,7 @@ pub(super) struct ClientNetwork {
     /// The node for tasks that must neither pause nor end with a client.
     node: OnceLock<NodeHandle>,
     /// The clients' listeners, by client and port.
-    ports: Mutex<BTreeMap<(usize, u16), Port>>,
+    ports: Mutex<BTreeMap<(usize, u16), Vec<Port>>>,
     /// The members' listeners, by member and port.
     servers: Mutex<BTreeMap<(MemberId, u16), MemberPort>>,
     monitor: Mutex<Option<Arc<dyn Monitor>>>,
@@ -104,18 +104,27 @@ struct Port {
 #[derive(Clone, Copy)]
 pub(super) struct Target {
     pub(super) port: u16,
-    pub(super) is_loopback: bool,
+    /// The loopback address that the client has dialled; `None` for the machine's own address.
+    pub(super) loopback: Option<IpAddr>,
 }
 
 impl From<u16> for Target {
     fn from(port: u16) -> Self {
-        Self { port, is_loopback: false }
+        Self { port, loopback: None }
     }
 }
 
 impl Port {
     fn is_open(&self) -> bool {
         self.owner.is_alive() && self.acceptor.is_open()
+    }
+
+    fn accepts(&self, loopback: Option<IpAddr>) -> bool {
+        self.address.is_unspecified()
+            || loopback.map_or(!self.address.is_loopback(), |dialled| {
+                // `localhost` resolves to 127.0.0.1 alone, but must reach a listener on ::1.
+                dialled == self.address || self.address == Ipv6Addr::LOCALHOST
+            })
     }
 }
 
@@ -149,14 +158,19 @@ impl ClientNetwork {
     ) -> io::Result<()> {
         let port = address.port();
         let mut ports = lock(&self.ports);
-        if ports.get(&(owner.client, port)).is_some_and(Port::is_open) {
+        let listeners = ports.entry((owner.client, port)).or_default();
+        listeners.retain(Port::is_open);
+        let ip = address.ip();
+        let covers =
+            |all: IpAddr, one: IpAddr| all.is_unspecified() && (all.is_ipv6() || one.is_ipv4());
+        if listeners
+            .iter()
+            .any(|it| it.address == ip || covers(it.address, ip) || covers(ip, it.address))
+        {
             let message = format!("this client already listens on port {port}; use another");
             return Err(io::Error::new(ErrorKind::AddrInUse, message));
         }
-        ports.insert(
-            (owner.client, port),
-            Port { owner: owner.clone(), address: address.ip(), acceptor },
-        );
+        listeners.push(Port { owner: owner.clone(), address: ip, acceptor });
         Ok(())
     }
 
@@ -185,7 +199,7 @@ impl ClientNetwork {
     ) -> io::Result<Socket> {
         let shared = &process.shared;
         let from = process.client;
-        let Target { port, is_loopback } = target;
+        let Target { port, loopback } = target;
         let error = |kind: ErrorKind, why: &str| {
             io::Error::new(kind, format!("cannot connect to {name}:{port}: {why}"))
         };
@@ -193,19 +207,22 @@ impl ClientNetwork {
         let to = to.ok_or_else(|| error(ErrorKind::NotFound, "no client has this name"))?;
         let reached = reach(process, Endpoint::Client(to)).await;
         reached.map_err(|kind| error(kind, "the network is down"))?;
-        let open = lock(&self.ports).get(&(to, port)).filter(|it| it.is_open()).cloned();
-        let Port { owner, address, acceptor } =
-            open.ok_or_else(|| error(ErrorKind::ConnectionRefused, "it does not listen"))?;
-        if !address.is_unspecified() && address.is_loopback() != is_loopback {
-            return Err(error(
-                ErrorKind::ConnectionRefused,
-                &format!("it listens only on {address}"),
-            ));
-        }
+        let mut open = lock(&self.ports).get(&(to, port)).cloned().unwrap_or_default();
+        open.retain(Port::is_open);
+        let listener = open
+            .iter()
+            .filter(|it| it.accepts(loopback))
+            .min_by_key(|it| it.address.is_ipv6() != loopback.is_some_and(|it| it.is_ipv6()));
+        let Some(Port { owner, acceptor, .. }) = listener else {
+            let why = open.first().map_or("it does not listen".to_owned(), |other| {
+                format!("it listens only on {}", other.address)
+            });
+            return Err(error(ErrorKind::ConnectionRefused, &why));
+        };
         let [near, far] = self.open(process, Endpoint::Client(to));
         acceptor.accept(
             self,
-            &owner,
+            owner,
             far,
             (addresses::of(Endpoint::Client(from)), from_port).into(),
         );

@@ -1,7 +1,6 @@
 //! One process of a client: tasks that pause and die together, on the client's clock.
 
 use std::future::poll_fn;
-use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
@@ -16,7 +15,7 @@ use super::application::ProcessOptions;
 use super::sandbox::{Contained, Sandbox};
 use super::{addresses, logging};
 use crate::host::task::spawn;
-use crate::host::{Shared, lock};
+use crate::host::{Shared, lock, panics};
 use crate::judge::RecipeEvent;
 use crate::judge::Topic;
 use crate::scenario::client_fault::ClientWindow;
@@ -202,11 +201,11 @@ impl Process {
         if self.has_panicked.load(Ordering::Relaxed) {
             return Poll::Pending;
         }
-        catch_unwind(AssertUnwindSafe(poll)).unwrap_or_else(|payload| {
+        panics::catch(poll).unwrap_or_else(|panic| {
             self.has_panicked.store(true, Ordering::Relaxed);
-            let Some(panic) = crate::host::take_panic(|it| !it.is_of_testbed()) else {
-                resume_unwind(payload)
-            };
+            if panic.is_of_testbed() {
+                panics::resume(panic);
+            }
             self.shared.world().panicked(panic);
             self.shared.changed.notify_one();
             Poll::Pending

@@ -87,11 +87,12 @@ impl Sandbox {
         poll: impl FnOnce() -> Poll<T>,
     ) -> Poll<T> {
         let output = self.tokio.turn(tasks, poll);
-        if self.tokio.take_task_panic() {
-            assert!(process.options.allows_task_panics, "a task has panicked");
-            let text = crate::host::take_panic(|_| true)
-                .map_or("panicked".to_owned(), |it| it.to_string());
-            process.note("log", &format!("a task has {text}"));
+        match self.tokio.tasks().take_panic() {
+            Some(panic) if process.options.allows_task_panics && !panic.is_of_testbed() => {
+                process.note("log", &format!("a task has {panic}"));
+            }
+            Some(panic) => crate::host::panics::resume(panic),
+            None => {}
         }
         output
     }
@@ -99,6 +100,14 @@ impl Sandbox {
     #[cfg(not(tokio_unstable))]
     fn turn_tokio<T>(&self, _: &Process, _: usize, poll: impl FnOnce() -> Poll<T>) -> Poll<T> {
         poll()
+    }
+
+    /// Where one of the application's live tokio tasks was spawned.
+    pub(super) fn any_task(&self) -> Option<String> {
+        #[cfg(tokio_unstable)]
+        return self.tokio.tasks().any_of_application();
+        #[cfg(not(tokio_unstable))]
+        None
     }
 
     /// Raises SIGTERM. The signal reaches every process that has a handler, once this process has its turn.

@@ -387,7 +387,7 @@ async fn on_tokio(SimRuntime { shared, member }: SimRuntime, program: BoxFuture<
             return std::task::Poll::Pending;
         }
         let output = tokio.turn(TASKS_PER_TURN, || std::pin::Pin::new(&mut task).poll(cx));
-        assert!(!tokio.take_task_panic(), "a task has panicked");
+        tokio.tasks().resume_panic();
         output
     });
     turns.await.expect("the server program has panicked");

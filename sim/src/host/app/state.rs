@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, TryLockError};
 use std::time::Duration;
 
 use super::monitor::Note;
-use crate::host::{Shared, lock};
+use crate::host::{Shared, lock, panics};
 use crate::judge::{Finding, Subject};
 use crate::record::trace::shortened;
 
@@ -112,7 +112,21 @@ impl<S: Debug> RunState<S> {
         self.check(shared, &value, None);
     }
 
+    /// Runs the test's closure on the state, and checks the conditions. A panic in either fails the run, even if the
+    /// client catches it.
     pub(super) fn access<T>(
+        &self,
+        shared: &Shared,
+        client: usize,
+        access: impl FnOnce(&mut S) -> T,
+    ) -> T {
+        panics::catch(|| self.access_and_check(shared, client, access)).unwrap_or_else(|panic| {
+            shared.update(|world| world.panicked(panic.clone()));
+            panics::resume(panic)
+        })
+    }
+
+    fn access_and_check<T>(
         &self,
         shared: &Shared,
         client: usize,

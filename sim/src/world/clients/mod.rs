@@ -113,6 +113,11 @@ impl Clients {
             .or_default() += 1;
     }
 
+    /// Whether the run must go on, because the final conditions have not been checked. A busy client can delay that check.
+    pub(crate) fn awaits_final_checks(&self) -> bool {
+        self.are_of_user && !self.summary.lock().unwrap_or_else(PoisonError::into_inner).is_complete
+    }
+
     pub(crate) fn summary(&self) -> Arc<Mutex<Summary>> {
         self.summary.clone()
     }

@@ -83,6 +83,7 @@ impl World {
 
     pub(crate) fn summarise_clients(&mut self, warnings: Vec<Warning>) {
         let mut summary = self.clients.summary.lock().unwrap_or_else(PoisonError::into_inner);
+        summary.is_complete = true;
         summary.warnings = warnings;
         for (name, client) in self.clients.names.iter().zip(&self.clients.all) {
             if client.connected_in.is_some() {
@@ -92,6 +93,12 @@ impl World {
                 summary.unconnected.insert(name.clone());
             }
         }
+    }
+
+    /// A client's `main` has returned `Ok` right after its start, and so ends the task that was spawned at this place.
+    pub(crate) fn client_abandons_task(&mut self, client: usize, place: String) {
+        let mut summary = self.clients.summary.lock().unwrap_or_else(PoisonError::into_inner);
+        summary.abandoned.insert(self.clients.name(client).to_owned(), place);
     }
 
     /// Shows a change of the application's data, in the terms of its server.

@@ -6,6 +6,8 @@ use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Summary {
+    /// Whether the run has reached its final checks. If not, `warnings` is empty.
+    pub(crate) is_complete: bool,
     pub(crate) warnings: Vec<Warning>,
     /// How often a client has exited with each error.
     pub(crate) errors: BTreeMap<String, u64>,
@@ -13,6 +15,8 @@ pub(crate) struct Summary {
     pub(crate) connected: BTreeSet<String>,
     /// The clients that have opened none since their last start.
     pub(crate) unconnected: BTreeSet<String>,
+    /// The clients that have returned right after their start, each with the place of a task that has ended with it.
+    pub(crate) abandoned: BTreeMap<String, String>,
 }
 
 /// A warning that a running client is stuck at the end of a run. Detecting that needs no invariant.

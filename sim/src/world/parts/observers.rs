@@ -223,6 +223,10 @@ impl Observers {
         self.unmet.push(unmet);
     }
 
+    pub(crate) fn has_panic(&self) -> bool {
+        self.panic.is_some()
+    }
+
     pub(crate) fn set_panic(&mut self, panic: Panic) {
         self.panic = Some(panic);
     }

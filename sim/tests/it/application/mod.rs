@@ -13,6 +13,7 @@ use lessor_sim::{Client, ClientError, Failure, Simulation};
 mod connections;
 #[cfg(target_os = "linux")]
 mod debugger;
+mod endings;
 mod environment;
 #[cfg(target_os = "linux")]
 mod isolation;

@@ -94,7 +94,7 @@ async fn dial(
         addresses::find(&process.shared.world(), Endpoint::Client(process.client), to.ip());
     let (kind, why) = match machine {
         Some((name, endpoint @ Endpoint::Client(_))) => {
-            let target = Target { port: to.port(), is_loopback: addresses::is_local(to.ip()) };
+            let target = Target { port: to.port(), loopback: addresses::loopback(to.ip()) };
             return Ok((
                 network.connect_to_client(process, &name, target, from_port).await?,
                 endpoint,

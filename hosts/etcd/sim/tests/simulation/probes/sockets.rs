@@ -22,6 +22,7 @@ const MOMENT: Duration = Duration::from_millis(300);
 /// The first byte of a connection says what the server does with it.
 const CLOSE: u8 = 0;
 const ECHO: u8 = 1;
+const ABORT: u8 = 2;
 
 /// Runs the server. `silence` is called on each connection that is open at the second `SILENCE`.
 async fn serve(probe: &Probe, host: &str, silence: fn(&TcpStream)) -> io::Result<()> {
@@ -31,7 +32,9 @@ async fn serve(probe: &Probe, host: &str, silence: fn(&TcpStream)) -> io::Result
         let (mut stream, _) = listener.accept().await?;
         let probe = probe.clone();
         tokio::spawn(async move {
-            if stream.read_u8().await? == CLOSE {
+            let action = stream.read_u8().await?;
+            if action != ECHO {
+                SockRef::from(&stream).set_linger((action == ABORT).then_some(Duration::ZERO))?;
                 sleep(MOMENT).await;
                 return Ok(());
             }
@@ -71,6 +74,13 @@ async fn addresses(probe: &Probe, server: &str) -> io::Result<()> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let own = listener.local_addr()?;
     probe.note("bind a port twice", outcome(TcpListener::bind(own).await));
+    let wildcard = TcpListener::bind(("0.0.0.0", own.port())).await;
+    probe.note("bind a port on all addresses too", outcome(wildcard));
+    let second = TcpListener::bind(("127.0.0.3", own.port())).await?;
+    let _stream = TcpStream::connect(second.local_addr()?).await?;
+    probe.note("accept at a port's second address", second.accept().await?.0.local_addr()?.ip());
+    let third = TcpStream::connect(("127.0.0.4", own.port())).await;
+    probe.note("connect to a port's third address", outcome(third));
     let mut unaccepted = TcpStream::connect(own).await?;
     drop(listener);
     probe.note("read after the listener has closed", read(&mut unaccepted).await);
@@ -86,7 +96,11 @@ async fn addresses(probe: &Probe, server: &str) -> io::Result<()> {
 }
 
 async fn closes(probe: &Probe, server: &str) -> io::Result<()> {
-    for (case, bytes) in [("closes", &[CLOSE][..]), ("closes with unread bytes", &[CLOSE, 0])] {
+    for (case, bytes) in [
+        ("closes", &[CLOSE][..]),
+        ("closes with unread bytes", &[CLOSE, 0]),
+        ("closes without lingering", &[ABORT]),
+    ] {
         let mut stream = TcpStream::connect((server, SERVED)).await?;
         stream.write_all(bytes).await?;
         let mut steps = vec![read(&mut stream).await, read(&mut stream).await];
