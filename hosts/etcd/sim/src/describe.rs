@@ -176,7 +176,7 @@ pub(crate) fn token(method: &str, message: &[u8]) -> Option<i64> {
 }
 
 /// Every response begins with its header.
-fn header(message: &[u8]) -> ResponseHeader {
+pub(crate) fn header(message: &[u8]) -> ResponseHeader {
     decode::<LeaseRevokeResponse>(message).header.unwrap_or_default()
 }
 

@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
 use http::{Request, Response};
-use http_body_util::BodyExt as _;
+use http_body::Frame;
+use http_body_util::{BodyExt as _, BodyStream, StreamBody};
 use lessor::backend::Backend;
 use lessor_etcd::proto::etcdserverpb::{
     AuthenticateRequest, AuthenticateResponse, CompactionRequest,
@@ -16,6 +18,7 @@ use lessor_sim::server::{Caller, Machine, MachineProgram, Observation, ServerSea
 use tonic::body::Body;
 
 use crate::etcd::{Connection, Etcd};
+use crate::monitor::EtcdMonitor;
 use crate::{channel, grpc, monitor};
 
 pub(crate) fn open(store: Box<dyn Backend>) -> (Box<dyn Backend>, MachineProgram) {
@@ -28,6 +31,7 @@ async fn run(seat: ServerSeat, machine: Machine, replica: Replica) {
     let ServerSeat { member: id, handle, group, mut connections, stop, compact } = seat;
     let operator = Node::new(handle.clone(), replica.clone(), Settings::default());
     tokio::spawn(monitor::follow_writes(machine.clone(), operator.clone()));
+    let monitor = EtcdMonitor::of(&machine);
     let etcd = Etcd::start(machine, operator.clone(), group.clone());
     tokio::spawn(async move {
         loop {
@@ -39,18 +43,28 @@ async fn run(seat: ServerSeat, machine: Machine, replica: Replica) {
     });
     let connections = stream::poll_fn(|cx| connections.poll_recv(cx)).map(|(stream, caller)| {
         let (stream, connection) = etcd.accept(stream, caller.clone());
-        (stream, Some(interceptor(caller, connection)))
+        (stream, Some(interceptor(caller, connection, monitor.clone())))
     });
     let member = Member { id, client_url: channel::url(id), handle, group, replica };
     // The simulator reports how the engine has ended.
     let _ = embedded::run(Options::for_member(member), connections, |_| {}, stop.notified()).await;
 }
 
-/// Tells the simulator when a response is in flight, for the faults that wait for one.
-fn interceptor(caller: Caller, connection: Connection) -> Interceptor {
+/// Tells the simulator when a response is in flight, for the faults that wait for one, and slows busy loops.
+fn interceptor(
+    caller: Caller,
+    connection: Connection,
+    monitor: Option<Arc<EtcdMonitor>>,
+) -> Interceptor {
     Arc::new(move |request, handler| {
         let caller = caller.clone();
         let method = grpc::method_name(request.uri().path()).to_owned();
+        let request = match monitor.clone() {
+            Some(monitor) => {
+                request.map(|body| slowed(body, monitor, caller.clone(), method.clone()))
+            }
+            None => request,
+        };
         let observe = move |body: Body| {
             Body::new(body.map_frame(move |frame| {
                 if frame.is_data() {
@@ -61,6 +75,20 @@ fn interceptor(caller: Caller, connection: Connection) -> Interceptor {
         };
         route(&connection, request, &handler).map(|response| response.map(observe)).boxed()
     })
+}
+
+fn slowed(body: Body, monitor: Arc<EtcdMonitor>, caller: Caller, method: String) -> Body {
+    let slow = move |frame: Result<Frame<Bytes>, _>| {
+        let bytes = frame.as_ref().ok().and_then(Frame::data_ref);
+        let delay = bytes.map(|bytes| monitor.delay(&caller, &method, bytes));
+        async move {
+            if let Some(delay) = delay.filter(|it| !it.is_zero()) {
+                tokio::time::sleep(delay).await;
+            }
+            frame
+        }
+    };
+    Body::new(StreamBody::new(BodyStream::new(body).then(slow)))
 }
 
 fn route(

@@ -9,7 +9,7 @@ use lessor_etcd::proto::etcdserverpb::LeaseGrantRequest;
 use lessor_sim::server::{Connection, ConnectionEnd, Note, NoteKind, Observation};
 use tonic::{Code, Status};
 
-use super::process::ClientProcess;
+use super::record::Record;
 use super::{CallEnd, CallId, lock};
 use crate::describe;
 use crate::grpc::method_name;
@@ -17,7 +17,7 @@ use crate::rpc::Rpc;
 
 pub(super) struct Calls {
     connection: Connection,
-    process: Arc<Mutex<ClientProcess>>,
+    record: Arc<Mutex<Record>>,
     /// The open calls, by HTTP/2 stream ID.
     open: BTreeMap<u32, Call>,
 }
@@ -29,13 +29,13 @@ struct Call {
 
 /// A message is `None` if it is compressed.
 impl Calls {
-    pub(super) fn new(connection: Connection, process: Arc<Mutex<ClientProcess>>) -> Self {
-        Self { connection, process, open: BTreeMap::new() }
+    pub(super) fn new(connection: Connection, record: Arc<Mutex<Record>>) -> Self {
+        Self { connection, record, open: BTreeMap::new() }
     }
 
     pub(super) fn handle_start(&mut self, stream: u32, path: &str) {
         let method = method_name(path);
-        let id = lock(&self.process).handle_start(self.connection.clone(), method);
+        let id = lock(&self.record).handle_start(self.connection.clone(), method);
         self.open.insert(stream, Call { id, rpc: Rpc::new(method, self.connection.member) });
     }
 
@@ -44,7 +44,7 @@ impl Calls {
         let sent = call.rpc.handle_request(message.unwrap_or_default());
         let call = &self.open[&stream];
         let caller = &self.connection.caller;
-        lock(&self.process).handle_request(caller.elapsed(), call.id, message);
+        lock(&self.record).handle_request(caller.elapsed(), call.id, message);
         sent.into_iter().for_each(|note| self.show(note));
         if call.rpc.method == "LeaseGrant" {
             let LeaseGrantRequest { ttl, .. } = describe::decode(message.unwrap_or_default());
@@ -61,7 +61,7 @@ impl Calls {
     pub(super) fn handle_response(&mut self, stream: u32, message: Option<&[u8]>) {
         let Some(call) = self.open.get(&stream) else { return };
         let caller = &self.connection.caller;
-        lock(&self.process).handle_response(caller.elapsed(), call.id, message);
+        lock(&self.record).handle_response(caller.elapsed(), call.id, message);
         let Some(message) = message else {
             return self.show(call.rpc.note(NoteKind::Call, "a compressed response"));
         };
@@ -83,7 +83,7 @@ impl Calls {
 
     pub(super) fn handle_cancel(&mut self, stream: u32) {
         let is_waiting =
-            self.open.get(&stream).is_some_and(|call| lock(&self.process).is_waiting(call.id));
+            self.open.get(&stream).is_some_and(|call| lock(&self.record).is_waiting(call.id));
         self.end(stream, CallEnd::Cancelled, |rpc| is_waiting.then(|| rpc.cancellation()));
     }
 
@@ -122,7 +122,7 @@ impl Calls {
 
     fn end(&mut self, stream: u32, end: CallEnd, outcome: impl FnOnce(&Rpc) -> Option<Note>) {
         let Some(call) = self.open.remove(&stream) else { return };
-        lock(&self.process).handle_end(call.id, end);
+        lock(&self.record).handle_end(self.connection.caller.elapsed(), call.id, end);
         outcome(&call.rpc).into_iter().for_each(|note| self.show(note));
     }
 

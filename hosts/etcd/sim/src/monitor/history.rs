@@ -48,6 +48,11 @@ impl History {
         lines
     }
 
+    /// The writes of a key, oldest first.
+    pub(super) fn of(&self, key: &[u8]) -> &[Write] {
+        self.writes.get(key).map_or(&[], |writes| writes)
+    }
+
     pub(super) fn by_key(&self) -> impl Iterator<Item = (&[u8], &[Write])> {
         self.writes.iter().map(|(key, writes)| (&key[..], &writes[..]))
     }

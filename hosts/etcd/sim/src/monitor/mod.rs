@@ -1,5 +1,5 @@
-//! Follows a run from the clients' side. It shows their calls in the trace, and warns of clients that are stuck at the
-//! end.
+//! Follows a run from the clients' side. It shows their calls in the trace, keeps a record of what each process
+//! believes, and warns where that differs from etcd's state at the end.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -15,15 +15,15 @@ use lessor_sim::server::{Caller, Connection, Decoder, Machine, Monitor, Warning}
 use self::calls::Calls;
 use self::history::History;
 use self::http2::Http2Decoder;
-use self::process::ClientProcess;
-pub(crate) use self::process::WARNINGS;
+use self::record::Record;
+use self::warnings::Comparison;
+pub(crate) use self::warnings::WARNINGS;
 
 mod calls;
 mod history;
 mod http2;
-mod leases;
-mod process;
-mod watches;
+mod record;
+mod warnings;
 
 #[derive(Default)]
 pub(crate) struct EtcdMonitor {
@@ -33,7 +33,7 @@ pub(crate) struct EtcdMonitor {
 
 struct Followed {
     caller: Caller,
-    process: Arc<Mutex<ClientProcess>>,
+    record: Arc<Mutex<Record>>,
 }
 
 /// Identifies a call within its process.
@@ -54,6 +54,19 @@ impl EtcdMonitor {
     pub(crate) fn for_run() -> Arc<dyn Monitor> {
         Arc::new(Self::default())
     }
+
+    pub(crate) fn of(machine: &Machine) -> Option<Arc<Self>> {
+        let monitor = machine.monitor()? as Arc<dyn Any + Send + Sync>;
+        Some(monitor.downcast().expect("`simulation` has set it"))
+    }
+
+    /// How long a member delays these bytes of a request, because its client repeats it in a busy loop.
+    pub(crate) fn delay(&self, caller: &Caller, method: &str, bytes: &[u8]) -> Duration {
+        let processes = lock(&self.processes);
+        processes
+            .get(&caller.id())
+            .map_or(Duration::ZERO, |it| lock(&it.record).retries.delay(method, bytes))
+    }
 }
 
 impl Monitor for EtcdMonitor {
@@ -63,22 +76,28 @@ impl Monitor for EtcdMonitor {
         let caller = connection.caller.clone();
         let followed = processes
             .entry(caller.id())
-            .or_insert_with(|| Followed { caller, process: Arc::default() });
-        Box::new(Http2Decoder::new(Calls::new(connection, followed.process.clone())))
+            .or_insert_with(|| Followed { caller, record: Arc::default() });
+        Box::new(Http2Decoder::new(Calls::new(connection, followed.record.clone())))
     }
 
     fn warnings(&self, since: Duration) -> Vec<Warning> {
         let history = lock(&self.history);
+        let processes = lock(&self.processes);
+        let running = processes.values().filter(|it| it.caller.is_alive());
+        let running =
+            Vec::from_iter(running.map(|it| (&it.caller, it.caller.name(), lock(&it.record))));
         let mut warnings = Vec::new();
-        for Followed { caller, process } in
-            lock(&self.processes).values().filter(|it| it.caller.is_alive())
-        {
+        for (caller, name, record) in running.iter().filter(|(_, _, record)| !record.is_opaque) {
+            let others = running.iter().filter(|(_, other, _)| other != name);
+            let others = others.map(|(_, name, record)| (name.as_str(), &**record)).collect();
+            let comparison =
+                Comparison { record, history: &history, others, since, now: caller.elapsed() };
             let warning = |(kind, text): (&str, _)| Warning {
                 kind: kind.to_owned(),
-                client: caller.name(),
+                client: name.clone(),
                 text,
             };
-            warnings.extend(lock(process).warnings(&history, since).map(warning));
+            warnings.extend(comparison.warnings().into_iter().map(warning));
         }
         warnings
     }
@@ -86,10 +105,7 @@ impl Monitor for EtcdMonitor {
 
 /// Records the writes that a member applies. The first member to apply a revision shows it in the trace.
 pub(crate) async fn follow_writes(machine: Machine, node: Node) {
-    let Some(monitor) = machine.monitor() else { return };
-    let monitor = (monitor as Arc<dyn Any + Send + Sync>)
-        .downcast::<EtcdMonitor>()
-        .expect("`simulation` has set it");
+    let Some(monitor) = EtcdMonitor::of(&machine) else { return };
     let mut compacted = 0;
     loop {
         let start_revision = compacted.max(lock(&monitor.history).revision() + 1);

@@ -7,8 +7,10 @@
 // The example is a workspace of its own. Including its files lets it share this build.
 extern crate self as discovery;
 
+mod correct;
 #[path = "../../../../../examples/discovery/tests/discovery.rs"]
 mod example;
+mod holders;
 #[path = "../../../../../examples/discovery/src/lib.rs"]
 mod library;
 mod mistakes;

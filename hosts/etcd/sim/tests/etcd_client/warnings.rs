@@ -8,9 +8,11 @@ use lessor_etcd_sim::{Client, Simulation, endpoints, etcd_simulation};
 use lessor_sim::{ClientError, Failure};
 use tokio::time::{sleep, timeout};
 
+use crate::holders::{grant, put_if_absent};
 use crate::mistakes::{SECOND, etcd};
 
-const PAUSE: &str = "client = { client = 'a', action = 'pause', lasts = '9s' }";
+pub(crate) const NO_FAULT: &str = "await-leader = {}";
+pub(crate) const PAUSE: &str = "client = { client = 'a', action = 'pause', lasts = '9s' }";
 const DISCONNECT: &str = "client = { client = 'a', action = 'disconnect', lasts = '9s' }";
 const DELAY: &str = "client = { client = 'a', action = 'delay', lasts = '9s' }";
 const SILENCE: &str = "client = { client = 'a', action = 'half-open', lasts = '1s' }";
@@ -30,13 +32,13 @@ pub(crate) fn replay<S: std::fmt::Debug + Send + 'static>(
 }
 
 #[track_caller]
-fn assert_warns(simulation: Simulation<()>, fault: &str, kind: &str, text: &str) {
+pub(crate) fn assert_warns(simulation: Simulation<()>, fault: &str, kind: &str, text: &str) {
     let failure = replay(simulation.deny_warnings(), fault).unwrap_err();
     assert!(failure.invariant() == Some(kind) && failure.to_string().contains(text), "{failure}");
 }
 
 #[track_caller]
-fn assert_quiet(simulation: Simulation<()>, fault: &str) {
+pub(crate) fn assert_quiet(simulation: Simulation<()>, fault: &str) {
     replay(simulation.deny_warnings(), fault).unwrap();
 }
 
@@ -225,6 +227,83 @@ fn brief_watcher(lasts: Duration) -> Simulation<()> {
 fn missed_write_after_a_late_ping() {
     assert_warns(brief_watcher(25 * SECOND), DELAY, "missed-write", "the put of config");
     assert_quiet(brief_watcher(4 * SECOND), DELAY);
+}
+
+/// A standby that compares the key in a transaction and then watches it. The holder rewrites the key during the disconnect.
+fn standby(compares_again: bool) -> Simulation<()> {
+    etcd_simulation(|| ())
+        .client("a", async move |client| {
+            sleep(SECOND).await;
+            let mut etcd = etcd(&client).await?;
+            let lease = etcd.lease_grant(3_600, None).await?.id();
+            let mut start = put_if_absent(&mut etcd, "leader", lease).await?.1 + 1;
+            loop {
+                let options = WatchOptions::new().with_start_revision(start);
+                if let Ok(mut watch) = etcd.watch("leader", Some(options)).await {
+                    while let Ok(Some(_)) = watch.message().await {}
+                }
+                let key = if compares_again { "leader" } else { "other" };
+                start = loop {
+                    sleep(SECOND).await;
+                    if let Ok((_, revision)) = put_if_absent(&mut etcd, key, lease).await {
+                        break revision + 1;
+                    }
+                };
+            }
+        })
+        .client("holder", async |client| {
+            let mut etcd = etcd(&client).await?;
+            etcd.put("leader", "first", None).await?;
+            sleep(8 * SECOND).await;
+            etcd.put("leader", "second", None).await?;
+            Ok(())
+        })
+}
+
+#[test]
+fn comparison_is_a_read() {
+    assert_quiet(standby(true), DISCONNECT);
+    assert_warns(
+        standby(false),
+        DISCONNECT,
+        "missed-write",
+        "This assumes that it relies on the watch",
+    );
+}
+
+/// A client that adds a watch to its stream, and cancels an ID without waiting for a response.
+fn cancelling(cancelled: i64) -> Simulation<()> {
+    etcd_simulation(|| ())
+        .client("a", async move |client| {
+            let mut watch = etcd(&client).await?.watch("other", None).await?;
+            watch.watch("config", Some(WatchOptions::new().with_watch_id(7))).await?;
+            watch.cancel(cancelled).await?;
+            while let Ok(Some(_)) = watch.message().await {}
+            std::future::pending().await
+        })
+        .client("writer", async |client| {
+            sleep(8 * SECOND).await;
+            etcd(&client).await?.put("config", "", None).await?;
+            Ok(())
+        })
+}
+
+#[test]
+fn cancel_before_created() {
+    assert_quiet(cancelling(7), NO_FAULT);
+    assert_quiet(cancelling(7), DISCONNECT);
+    assert_warns(cancelling(8), DISCONNECT, "missed-write", "the put of config");
+}
+
+/// Only the tasks of etcd-client's connection end with this client.
+#[test]
+fn brief_client_abandons_no_task() {
+    let directory = tempfile::tempdir().unwrap();
+    let simulation = etcd_simulation(|| ()).client("a", async |client| {
+        let mut etcd = etcd(&client).await?;
+        Ok(grant(&mut etcd).await.map(drop)?)
+    });
+    simulation.members(1).seeds(0..1).deny_warnings().regressions(directory.path()).run();
 }
 
 #[test]

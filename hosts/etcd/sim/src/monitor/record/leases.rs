@@ -1,128 +1,121 @@
-//! The leases that a process renews.
+//! The leases that a process uses, and whether it still wants them to live.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use lessor_etcd::proto::etcdserverpb::{
-    LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseRevokeRequest,
-};
-use lessor_etcd::proto::mvccpb::event::EventType;
-use lessor_etcd::proto::v3lockpb::LockRequest;
-
-use super::history::{History, Write};
-use super::{CallEnd, CallId};
-use crate::describe::{self, decode};
+use crate::monitor::CallId;
 
 #[derive(Default)]
-pub(super) struct Leases {
-    renewed: BTreeMap<i64, Lease>,
-    /// When the process last asked for a new lease.
-    sought_at: Duration,
-    /// When the process last got a new lease.
+pub(in crate::monitor) struct Leases {
+    all: BTreeMap<i64, Lease>,
+    /// When the process got the newest of the leases under which it has held or sought a key.
+    newest_used: Duration,
+}
+
+pub(in crate::monitor) struct Lease {
+    pub(in crate::monitor) renewal: Renewal,
+    /// When the process got the lease, or first named it.
     granted_at: Duration,
+    /// When the process sent the grant, or the last renew that succeeded. The lease was alive after that.
+    pub(in crate::monitor) alive_at: Duration,
+    /// When the TTL of the last successful renew ends.
+    pub(in crate::monitor) renewed_until: Duration,
+    /// When the process last learnt whether the lease is alive.
+    pub(in crate::monitor) checked_at: Duration,
+    /// The call that carried the last renew.
+    pub(in crate::monitor) stream: Option<CallId>,
+    /// When the process sent the first renew that has no response.
+    unanswered_since: Option<Duration>,
 }
 
-struct Lease {
-    /// The call that carried the lease's last renew.
-    call: CallId,
-    /// The time of its first renew, or of the last that succeeded.
-    alive_at: Duration,
-    state: State,
-}
-
-#[derive(PartialEq, Eq)]
-enum State {
-    /// The last renew has succeeded. If no other follows, the process has let the lease go.
-    Renewed,
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::monitor) enum Renewal {
+    /// No renew is outstanding. If none follows, the process has let the lease go.
+    Settled,
     /// The last renew has no response, or its stream has failed.
     InDoubt,
-    /// A response has reported the lease as expired. The process has renewed it again at these times.
-    Expired(Vec<Duration>),
+    /// A response has reported the lease as expired. The process has renewed it this often since, last at this time.
+    Expired(u64, Duration),
 }
 
 impl Leases {
-    pub(super) fn handle_request(
-        &mut self,
-        now: Duration,
-        call: CallId,
-        method: &str,
-        message: &[u8],
-    ) {
-        match method {
-            "LeaseGrant" => self.sought_at = now,
-            // Without a lease these calls grant one.
-            "Lock" | "Campaign" if decode::<LockRequest>(message).lease == 0 => {
-                self.granted_at = now;
-            }
-            "LeaseKeepAlive" => {
-                let new = Lease { call, alive_at: now, state: State::InDoubt };
-                let lease =
-                    self.renewed.entry(decode::<LeaseKeepAliveRequest>(message).id).or_insert(new);
-                lease.call = call;
-                match &mut lease.state {
-                    State::Expired(renews) => renews.push(now),
-                    state @ (State::Renewed | State::InDoubt) => *state = State::InDoubt,
-                }
-            }
-            "LeaseRevoke" => {
-                let LeaseRevokeRequest { id } = decode(message);
-                // A revoke of an expired lease only cleans up, and does not give the lease up.
-                self.renewed.retain(|other, lease| {
-                    *other != id || matches!(lease.state, State::Expired(_))
-                });
-            }
-            _ => {}
+    pub(super) fn handle_grant(&mut self, now: Duration, sent_at: Duration, id: i64) {
+        // A process can choose the ID of a lease that has ended.
+        self.all.remove(&id);
+        self.entry(now, id).alive_at = sent_at;
+    }
+
+    /// The process holds or seeks a key under this lease. With the ID 0, the server grants a new one.
+    pub(super) fn handle_use(&mut self, now: Duration, id: i64) {
+        let granted_at = if id == 0 { now } else { self.entry(now, id).granted_at };
+        self.newest_used = self.newest_used.max(granted_at);
+    }
+
+    pub(super) fn handle_renew(&mut self, now: Duration, id: i64, stream: CallId) {
+        let lease = self.entry(now, id);
+        lease.stream = Some(stream);
+        lease.unanswered_since.get_or_insert(now);
+        lease.renewal = match lease.renewal {
+            Renewal::Settled | Renewal::InDoubt => Renewal::InDoubt,
+            Renewal::Expired(renews, _) => Renewal::Expired(renews + 1, now),
+        };
+    }
+
+    pub(super) fn handle_renewed(&mut self, now: Duration, id: i64, ttl: i64) {
+        let Some(lease) = self.all.get_mut(&id) else { return };
+        lease.checked_at = now;
+        if ttl > 0 {
+            lease.alive_at = lease.unanswered_since.take().unwrap_or(lease.alive_at);
+            lease.renewed_until = now.saturating_add(Duration::from_secs(ttl.unsigned_abs()));
+        }
+        lease.renewal = match lease.renewal {
+            _ if ttl > 0 => Renewal::Settled,
+            expired @ Renewal::Expired(..) => expired,
+            Renewal::Settled | Renewal::InDoubt => Renewal::Expired(0, Duration::ZERO),
+        };
+    }
+
+    pub(super) fn handle_check(&mut self, now: Duration, id: i64) {
+        if let Some(lease) = self.all.get_mut(&id) {
+            lease.checked_at = now;
         }
     }
 
-    pub(super) fn handle_response(&mut self, now: Duration, method: &str, message: &[u8]) {
-        if method == "LeaseGrant" {
-            self.granted_at = now;
-        } else if method == "LeaseKeepAlive"
-            && let LeaseKeepAliveResponse { id, ttl, .. } = decode(message)
-            && let Some(lease) = self.renewed.get_mut(&id)
-        {
-            if ttl > 0 {
-                lease.alive_at = now;
-                lease.state = State::Renewed;
-            } else if !matches!(lease.state, State::Expired(_)) {
-                lease.state = State::Expired(Vec::new());
-            }
-        }
+    /// Whether a response has reported the lease as expired.
+    pub(super) fn is_expired(&self, id: i64) -> bool {
+        self.get(id).is_some_and(|lease| matches!(lease.renewal, Renewal::Expired(..)))
     }
 
-    pub(super) fn handle_end(&mut self, call: CallId, end: CallEnd) {
-        for lease in
-            self.renewed.values_mut().filter(|it| it.call == call && end == CallEnd::Failed)
-        {
-            if lease.state == State::Renewed {
-                lease.state = State::InDoubt;
+    pub(super) fn handle_broken_stream(&mut self, stream: CallId) {
+        for lease in self.all.values_mut() {
+            if lease.stream == Some(stream) && lease.renewal == Renewal::Settled {
+                lease.renewal = Renewal::InDoubt;
             }
         }
     }
 
-    pub(super) fn dead_lease(&self, since: Duration) -> Option<String> {
-        self.renewed.iter().find_map(|(id, lease)| {
-            let State::Expired(renews) = &lease.state else { return None };
-            let count = renews.len();
-            (count >= 2 && renews.last() >= Some(&since)).then(|| {
-                format!("has renewed lease {id} {count} times after a response with TTL 0. That means it has expired, so grant a new one")
-            })
-        })
+    pub(in crate::monitor) fn get(&self, id: i64) -> Option<&Lease> {
+        self.all.get(&id)
     }
 
-    pub(super) fn lost_key(&self, history: &History, since: Duration) -> Option<String> {
-        history.by_key().find_map(|(key, writes)| {
-            let [.., Write { lease: id, .. }, Write { kind: EventType::Delete, at, .. }] = writes else { return None };
-            let lease = self.renewed.get(id).filter(|it| it.state != State::Renewed)?;
-            let is_lost = (lease.alive_at..since).contains(at);
-            let has_given_up = self.granted_at <= lease.alive_at && self.sought_at < since;
-            (is_lost && has_given_up).then(|| {
-                format!(
-                    "has lost the key {} with lease {id} at {at:.1?}, and seeks no new lease. Grant one and put the key again, or exit",
-                    describe::key(key)
-                )
-            })
+    pub(in crate::monitor) fn iter(&self) -> impl Iterator<Item = (i64, &Lease)> {
+        self.all.iter().map(|(id, lease)| (*id, lease))
+    }
+
+    /// Whether the process has gone on with a lease that it got after this one was last known to be alive.
+    pub(in crate::monitor) fn is_replaced(&self, lease: &Lease) -> bool {
+        self.newest_used > lease.alive_at.max(lease.granted_at)
+    }
+
+    fn entry(&mut self, now: Duration, id: i64) -> &mut Lease {
+        self.all.entry(id).or_insert(Lease {
+            renewal: Renewal::Settled,
+            granted_at: now,
+            alive_at: now,
+            renewed_until: Duration::ZERO,
+            checked_at: Duration::ZERO,
+            stream: None,
+            unanswered_since: None,
         })
     }
 }
