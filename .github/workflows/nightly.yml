@@ -102,7 +102,7 @@ jobs:
       - uses: ./.github/actions/rust
       - run: apt-get update && apt-get install --yes --no-install-recommends procps protobuf-compiler libprotobuf-dev
       - run: PROFILE=dev hosts/etcd/consumers/run probes
-      - run: hosts/etcd/sim/guide lost-flags examples allocators
+      - run: hosts/etcd/sim/guide lost-flags examples binary allocators
       - run: .ci/check nested
       - run: cd examples/scheduler && cargo sim-test --locked
       - run: cd examples/discovery && cargo sim-test --locked
