@@ -43,6 +43,11 @@ compare-builds seeds="1500":
         --config profile.release.package.lessor-sim.opt-level=2
     cargo sim determinism --seeds {{ seeds }} --against "${CARGO_TARGET_DIR:-target}/other/release/lessor-sim"
 
+# A failure prints the command that replays it. `filter` selects fuzzers by a part of their name, such as `peer`.
+# runs the fuzzer of each part on fresh seeds, for `seconds` each (docs/internals/testing.md)
+fuzz seconds="10" filter="":
+    .ci/fuzz {{ quote(seconds) }} {{ quote(filter) }}
+
 # mutates the core, and lists the mutants that survive its tests (docs/internals/testing.md)
 mutants *ARGS:
     @cargo mutants --version >/dev/null 2>&1 || { \

@@ -4,6 +4,8 @@
 pub mod certificates;
 #[cfg(feature = "disk")]
 pub mod disk;
+#[cfg(feature = "fuzz")]
+pub mod fuzz;
 #[cfg(target_os = "linux")]
 pub mod hang;
 pub mod imports;

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 /// Each member's latest record, with its log index. It is stored and sent in this layout.
-#[derive(Clone, Default, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Default, Debug, Serialize, Deserialize)]
 pub(crate) struct Directory(BTreeMap<u64, (u64, Record)>);
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -335,7 +335,11 @@ pub(crate) fn claim_unique_index(
     Ok(true)
 }
 
-fn advance(leases: &mut dyn Backend, stored: &Stored, applied: LogIndex) -> Result<(), LogError> {
+pub(crate) fn advance(
+    leases: &mut dyn Backend,
+    stored: &Stored,
+    applied: LogIndex,
+) -> Result<(), LogError> {
     let Stored { applied: after, digest, .. } = *stored;
     Ok(leases.commit(Transaction { after, applied, digest, reset: false, changes: Vec::new() })?)
 }
@@ -360,7 +364,7 @@ fn host_commands(events: &[LogEvent]) -> usize {
 }
 
 /// Applies the rest of the log to the lease store.
-fn apply(
+pub(crate) fn apply(
     leases: &mut dyn Backend,
     state: &StateAt,
     events: Vec<LogEvent>,

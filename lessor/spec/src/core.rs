@@ -106,7 +106,7 @@ impl Core {
     }
 
     /// Advances the clock. The clock is monotonic and stays below `u64::MAX` (D18).
-    pub(crate) fn pass(&mut self, now: u64) {
+    pub fn pass(&mut self, now: u64) {
         self.now = self.now.max(now.min(u64::MAX - 1));
     }
 

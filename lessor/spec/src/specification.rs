@@ -362,11 +362,6 @@ impl Specification {
         let Some(LogIndex(committed)) = committed else { return self.step_down() };
         self.read_indexes.answered = number;
         self.read_indexes.lost &= number < asked;
-        // A later request never waits for a lower index than an earlier one.
-        let earlier = self.tasks.iter().filter_map(|task| {
-            if let Stage::Log { committed } = task.stage { Some(committed) } else { None }
-        });
-        let committed = earlier.fold(committed, u64::max);
         for task in &mut self.tasks {
             if matches!(task.stage, Stage::ReadIndex { after } if after < number) {
                 task.stage = Stage::Log { committed };

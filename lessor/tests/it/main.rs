@@ -5,7 +5,6 @@ mod docs;
 mod driver;
 mod laws;
 mod member;
-mod seed;
 mod store;
 
 /// This test's name sorts first, so that it starts first and watches all other tests.

@@ -1,5 +1,6 @@
 //! A node on tokio.
 
+mod fuzzer;
 mod generated;
 mod leases;
 mod locks;

@@ -41,7 +41,7 @@ const META: TableDefinition<&str, &[u8]> = RedbBackend::LOG;
 const ENTRIES: TableDefinition<u64, &[u8]> = TableDefinition::new("raft.entries");
 
 /// The Raft configuration, and the index from which it holds.
-#[derive(Clone, Default, Debug)]
+#[derive(Clone, PartialEq, Default, Debug)]
 pub(crate) struct Voters {
     pub(crate) at: u64,
     pub(crate) members: ConfState,
@@ -79,8 +79,8 @@ pub(crate) struct Batch {
     /// Nothing depends on this batch, so the store may skip it.
     pub(crate) is_optional: bool,
     /// Drops all entries before appending.
-    clears: bool,
-    entries: Vec<Entry>,
+    pub(super) clears: bool,
+    pub(super) entries: Vec<Entry>,
 }
 
 impl Voters {

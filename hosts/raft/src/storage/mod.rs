@@ -8,6 +8,8 @@ pub(crate) mod files;
 mod journal;
 pub(crate) mod journal_file;
 pub(crate) mod lineage;
+#[cfg(test)]
+pub(crate) mod model;
 pub(crate) mod origin;
 mod row;
 pub(crate) mod snapshot;

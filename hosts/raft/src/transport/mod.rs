@@ -18,7 +18,7 @@ pub(crate) mod port;
 pub(crate) mod rpc;
 pub(crate) mod tcp;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 #[cfg(feature = "tls")]
 pub(crate) mod tls;
 

@@ -1,5 +1,7 @@
 //! A group of members that share a fake log, and the actions that drive them.
 
+use std::fmt;
+
 use lessor::{Command, Config, Instant, MemberInput, Output, Proposal, Request, Ticket};
 
 use super::log::{FakeLog, Proposals};
@@ -124,5 +126,56 @@ impl<S: Subject> Group<S> {
             Action::Lose(which, count) => drop(log.take(member, which, count)),
         }
         None
+    }
+}
+
+impl fmt::Display for Action {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let kind = |which: &Proposals| match which {
+            Proposals::Current => "of the current term",
+            Proposals::Stale => "of an earlier term",
+            Proposals::Own => "of this member",
+        };
+        match self {
+            Self::Request(request) => write!(f, "gets the request \"{request}\""),
+            Self::Cancel { back } => write!(f, "the request {back} before the latest is cancelled"),
+            Self::Input(MemberInput::Forget(ticket)) => {
+                write!(f, "request {} is cancelled", ticket.0)
+            }
+            Self::Input(MemberInput::Installed(state)) => {
+                write!(f, "gets a snapshot at {}", state.applied)
+            }
+            Self::Input(MemberInput::GoOn) => f.write_str("applies the next chunk"),
+            Self::Input(MemberInput::Timeout) => f.write_str("its timer fires"),
+            Self::Input(input) => write!(f, "gets {input:?}"),
+            Self::Fsync => f.write_str("its commit becomes durable"),
+            Self::Restart { kept: true } => f.write_str("restarts with its commit in flight"),
+            Self::Restart { kept: false } => f.write_str("restarts without its commit in flight"),
+            Self::NotifyRole => f.write_str("is told its role"),
+            Self::Confirm { which, late, again } => {
+                let time = if *late { "its request" } else { "now" };
+                let again = if *again { ", and will get another" } else { "" };
+                write!(
+                    f,
+                    "gets a response to pending ReadIndex {which}, with the index of {time}{again}"
+                )
+            }
+            Self::LoseRead(which) => write!(f, "pending ReadIndex {which} is lost"),
+            Self::Deliver { entries, again } => {
+                write!(f, "gets {again} old entries, and up to {entries} new ones")
+            }
+            Self::Install { from } => write!(f, "gets a snapshot of member {from}"),
+            Self::Elect { survive } => {
+                write!(f, "is elected, after up to {survive} older proposals commit")
+            }
+            Self::Depose => f.write_str("a member outside the group is elected"),
+            Self::Foreign(command) => write!(f, "another leader commits \"{command}\""),
+            Self::Commit(which, count) => {
+                write!(f, "up to {count} proposals {} commit", kind(which))
+            }
+            Self::Lose(which, count) => {
+                write!(f, "up to {count} proposals {} are lost", kind(which))
+            }
+        }
     }
 }

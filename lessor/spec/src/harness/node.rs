@@ -54,6 +54,15 @@ impl<S: Subject> Node<S> {
         self.subject.member()
     }
 
+    pub fn subject(&self) -> &S {
+        &self.subject
+    }
+
+    /// The last entry that the member has received, in the log or in a snapshot.
+    pub fn delivered(&self) -> LogIndex {
+        self.delivered
+    }
+
     /// Checks that a stopped member has responded to every request and has no timer.
     pub fn check_stopped(&self) -> Result<(), Deviation> {
         if let Some(Ticket(ticket)) = self.pending.first() {

@@ -1,6 +1,8 @@
 //! The sans-IO core.
 
 mod allocations;
+mod bugs;
 mod conformance;
-mod random;
+mod fuzzer;
+mod harness;
 mod values;

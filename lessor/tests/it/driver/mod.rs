@@ -6,6 +6,7 @@ mod concurrency;
 mod contract;
 mod deferral;
 mod flight_recorder;
+mod fuzzer;
 mod group_suite;
 mod ids;
 mod log_suite;

@@ -5,13 +5,14 @@ use std::num::NonZeroU32;
 use std::time::Duration;
 
 use lessor::{
-    Command, Config, Confirmation, Digest, Entry, Error, Instant, LeaseId, LogIndex, Member,
-    MemberInput, Output, Proposal, Request, RequestError, Response, Role, StateAt, Ticket, Ttl,
+    Command, Config, Confirmation, Digest, Entry, Error, Instant, LeaseId, LogContract, LogIndex,
+    Member, MemberInput, Output, Proposal, Request, RequestError, Response, Role, StateAt, Term,
+    Ticket, Ttl,
 };
 use lessor_spec::harness::Subject;
 use lessor_spec::{Clause, Deviation, MILLI, Specification};
 
-use super::group::REQUESTS;
+use super::requests::REQUESTS;
 
 /// A bug between a member and its host.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -105,10 +106,20 @@ impl Bug {
     }
 }
 
+/// A member whose inputs and outputs pass through its contract's checker, and through an injected bug.
 #[derive(Clone)]
-/// A member whose inputs and outputs pass through an injected bug.
 pub(crate) struct Adapter {
     member: Member,
+    pub(crate) contract: LogContract,
+    /// The applied index at the start of this process.
+    pub(crate) started_at: LogIndex,
+    /// The last index that this process has received.
+    received: LogIndex,
+    /// The last proposal that this process has received in an entry of the proposal's term.
+    pub(crate) last_proposal: Option<Proposal>,
+    /// The last term that the log has told this process to lead, and whether that was its last role.
+    pub(crate) last_led: Term,
+    pub(crate) leads_in_log: bool,
     bug: Bug,
     as_data: bool,
     /// The renews that were turned into lookups.
@@ -122,7 +133,40 @@ impl Adapter {
     pub(crate) fn new(bug: Bug, as_data: bool, config: &Config, stored: &StateAt) -> Self {
         let config = bug.config(config.clone());
         let member = Member::new(&config, stored).expect("what is stored is consistent");
-        Self { member, bug, as_data, looks: BTreeSet::new(), read_index: 0, picked: None }
+        Self {
+            member,
+            contract: LogContract::new(stored.applied),
+            started_at: stored.applied,
+            received: stored.applied,
+            last_proposal: None,
+            last_led: Term(0),
+            leads_in_log: false,
+            bug,
+            as_data,
+            looks: BTreeSet::new(),
+            read_index: 0,
+            picked: None,
+        }
+    }
+
+    /// Passes an input to the contract's checker, which must accept it.
+    fn check_contract(&mut self, input: &MemberInput) {
+        let violation = self.contract.check_input(input).err().or(self.contract.poll_warning());
+        assert!(violation.is_none() || self.bug != Bug::Nothing, "a false alarm: {violation:?}");
+        if let MemberInput::Committed(entries) = input {
+            for entry in entries.iter().skip_while(|it| it.index <= self.received) {
+                let proposal = entry.proposal.as_ref().filter(|it| it.term == entry.term);
+                self.last_proposal = proposal.cloned().or(self.last_proposal.take());
+            }
+            self.received = entries.iter().map(|it| it.index).fold(self.received, Ord::max);
+        } else if let MemberInput::Installed(state) = input {
+            self.received = self.received.max(state.applied);
+        } else if let MemberInput::Role(role) = input {
+            self.leads_in_log = matches!(role, Role::Leader { .. });
+            if let Role::Leader { term, .. } = role {
+                self.last_led = *term;
+            }
+        }
     }
 
     fn make(&mut self, now: Instant, input: MemberInput) {
@@ -211,6 +255,7 @@ impl Subject for Adapter {
 
     fn handle_input(&mut self, mut at: Instant, mut input: MemberInput, log: &[Entry]) {
         let now = at.as_nanos();
+        self.check_contract(&input);
         match (self.bug, &mut input) {
             (Bug::FastClock, MemberInput::Timeout) => {
                 at = Instant::from_nanos(now.saturating_add(MILLI));
@@ -249,6 +294,7 @@ impl Subject for Adapter {
             (_, _) => {}
         }
         self.make(at, input);
+        self.contract.handle_member(at, &self.member);
         while self.bug == Bug::WholeCommand && self.member.lessor().is_applying() {
             self.member.resume_apply(at);
         }
@@ -270,6 +316,9 @@ impl Subject for Adapter {
 
     fn poll_output(&mut self) -> Option<Vec<Output>> {
         let mut output = self.member.poll_output()?;
+        if let Output::Propose(proposal) = &output {
+            self.contract.handle_proposal(proposal);
+        }
         output = self.distort(output);
         match (self.bug, &mut output) {
             (Bug::LostAnswer, Output::Answer { .. })
@@ -302,6 +351,9 @@ impl Subject for Adapter {
     }
 
     fn check(&self, specification: &mut Specification) -> Result<(), Deviation> {
+        if self.bug == Bug::Nothing {
+            return specification.handled(&self.member);
+        }
         specification.seen(&self.member, self.outputs().iter(), self.poll_timeout())
     }
 }

@@ -2,6 +2,7 @@
 
 mod bugs;
 mod chunking;
-mod group;
-mod machine;
+mod contract;
+mod fuzzer;
+mod requests;
 mod scripted;

@@ -1,5 +1,5 @@
 //! The transport on an in-memory network, in tokio's paused time.
 
 mod flood;
-mod network;
+pub(crate) mod network;
 mod reconnect;

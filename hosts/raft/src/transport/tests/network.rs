@@ -1,4 +1,4 @@
-//! A network with latency, black holes and half-open connections.
+//! A network with latency, black holes, and connections that stall, break or are half-open.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::{pending, ready};
@@ -10,7 +10,8 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt as _};
 use lessor::MemberId;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, ReadHalf, WriteHalf};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
+use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
 
 use crate::storage::files::FileSystem;
@@ -18,12 +19,22 @@ use crate::transport::handshake::{Endpoint, Hello};
 use crate::transport::platform::{Callback, Listener, Platform, Stream, TokioPlatform};
 use crate::{Security, Tcp, Transport as _, lock};
 
-pub(super) const GROUP: &str = "leases";
+pub(crate) const GROUP: &str = "leases";
 /// The latency of bytes in each direction. Connecting takes no time.
-pub(super) const LATENCY: Duration = Duration::from_millis(2);
+pub(crate) const LATENCY: Duration = Duration::from_millis(2);
 
 #[derive(Clone, Default, Debug)]
-pub(super) struct Network(Arc<Mutex<State>>);
+pub(crate) struct Network(Arc<Mutex<State>>);
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Direction {
+    ToListener,
+    ToDialler,
+}
+
+impl Direction {
+    pub(crate) const BOTH: [Self; 2] = [Self::ToListener, Self::ToDialler];
+}
 
 #[derive(Default, Debug)]
 struct State {
@@ -34,6 +45,15 @@ struct State {
     /// The connections before this one deliver nothing, not even their end.
     first_alive: usize,
     extra_latency: Duration,
+    /// Whether the bytes to or from an address are held back. Each relay that holds some has a receiver.
+    gates: BTreeMap<(String, Direction), watch::Sender<bool>>,
+    relays: Vec<(String, AbortHandle)>,
+}
+
+impl State {
+    fn gate(&mut self, address: &str, direction: Direction) -> &watch::Sender<bool> {
+        self.gates.entry((address.to_owned(), direction)).or_default()
+    }
 }
 
 impl Network {
@@ -77,13 +97,29 @@ impl Network {
         lock(&self.0).extra_latency = by;
     }
 
-    pub(super) fn connections_to(&self, address: &str) -> usize {
+    /// Holds back the bytes of an address in one direction, or lets them pass.
+    pub(crate) fn hold(&self, address: &str, direction: Direction, is_held: bool) {
+        lock(&self.0).gate(address, direction).send_replace(is_held);
+    }
+
+    pub(crate) fn is_holding(&self, address: &str, direction: Direction) -> bool {
+        lock(&self.0).gate(address, direction).receiver_count() > 0
+    }
+
+    /// Closes the connections to an address, and loses their bytes in flight.
+    pub(crate) fn reset(&self, address: &str) {
+        let relays = &mut lock(&self.0).relays;
+        relays.extract_if(.., |(to, _)| to == address).for_each(|(_, relay)| relay.abort());
+    }
+
+    pub(crate) fn connections_to(&self, address: &str) -> usize {
         lock(&self.0).dialled.iter().filter(|dialled| *dialled == address).count()
     }
 
     async fn relay(
         self,
         connection: usize,
+        gate: watch::Sender<bool>,
         mut from: ReadHalf<DuplexStream>,
         mut to: WriteHalf<DuplexStream>,
     ) {
@@ -91,7 +127,11 @@ impl Network {
         loop {
             let count = from.read(&mut bytes).await.unwrap_or(0);
             let extra = lock(&self.0).extra_latency;
-            sleep(LATENCY + extra).await;
+            if *gate.borrow() {
+                drop(gate.subscribe().wait_for(|is_held| !is_held).await);
+            } else {
+                sleep(LATENCY + extra).await;
+            }
             if connection < lock(&self.0).first_alive {
                 pending::<()>().await;
             }
@@ -117,8 +157,11 @@ impl Platform for Network {
             }
             let inner = tokio::io::split(inner);
             let outer = tokio::io::split(outer);
-            for (from, to) in [(inner.0, outer.1), (outer.0, inner.1)] {
-                tokio::spawn(self.clone().relay(state.dialled.len(), from, to));
+            let halves = [(inner.0, outer.1), (outer.0, inner.1)];
+            for ((from, to), direction) in halves.into_iter().zip(Direction::BOTH) {
+                let gate = state.gate(address, direction).clone();
+                let relay = tokio::spawn(self.clone().relay(state.dialled.len(), gate, from, to));
+                state.relays.push((address.to_owned(), relay.abort_handle()));
             }
             state.dialled.push(address.to_owned());
             Ok(Box::new(near) as Stream)

@@ -7,8 +7,10 @@ use lessor::MemberId;
 use lessor::driver::Executor;
 
 use crate::server::model::Model;
-use crate::server::profile::{self, Profile};
+use crate::server::profile::Profile;
 use crate::server::property::Violation;
+use crate::server::requests::Source;
+use crate::server::spec::KeySpace;
 use crate::server::{FAULTY, State, lock};
 
 #[derive(Clone)]
@@ -87,7 +89,7 @@ impl Client {
     }
 
     pub(crate) fn below(&self, bound: i64) -> i64 {
-        (self.executor().random() >> 1).cast_signed() % bound
+        Source::below(self, bound)
     }
 
     pub(crate) fn one_in(&self, bound: i64) -> bool {
@@ -95,7 +97,7 @@ impl Client {
     }
 
     pub(crate) fn pick<T: Clone>(&self, choices: &[T]) -> T {
-        profile::pick(&|| self.executor().random(), choices)
+        Source::pick(self, choices)
     }
 
     pub(crate) fn millis(&self, bound: i64) -> Duration {
@@ -105,5 +107,15 @@ impl Client {
     /// Sleeps for a random time below `bound` milliseconds.
     pub(crate) async fn pause(&self, bound: i64) {
         self.process.sleep(self.millis(bound)).await;
+    }
+}
+
+impl Source for Client {
+    fn random(&self) -> u64 {
+        self.executor().random()
+    }
+
+    fn latest<T>(&self, read: impl FnOnce(&KeySpace) -> T) -> T {
+        self.model(|model| read(model.latest()))
     }
 }

@@ -1,4 +1,4 @@
-//! Random KV and watch requests, with every option. A few are invalid.
+//! Random KV and watch requests, with every option. A few are invalid. The key space's fuzzer shares this file.
 
 use lessor_etcd::proto::etcdserverpb::compare::TargetUnion;
 use lessor_etcd::proto::etcdserverpb::request_op::Request;
@@ -7,30 +7,48 @@ use lessor_etcd::proto::etcdserverpb::{
     WatchCreateRequest,
 };
 
-use crate::server::client::Client;
-use crate::server::spec::RESERVED_LEASE;
+use super::spec::{KeySpace, RESERVED_LEASE};
+
+/// A client's random numbers, and the state for which it draws its requests.
+pub(crate) trait Source {
+    fn random(&self) -> u64;
+
+    fn latest<T>(&self, read: impl FnOnce(&KeySpace) -> T) -> T;
+
+    fn below(&self, bound: i64) -> i64 {
+        (self.random() >> 1).cast_signed() % bound
+    }
+
+    fn one_in(&self, bound: i64) -> bool {
+        self.below(bound) == 0
+    }
+
+    fn pick<T: Clone>(&self, choices: &[T]) -> T {
+        choices[usize::try_from(self.random() % choices.len() as u64).unwrap()].clone()
+    }
+}
 
 /// The names of locks sort before these, so only a range from `\0` covers their keys.
 const KEYS: [&str; 6] = ["a", "b", "b\0", "c", "cc", "e"];
 
 /// Picks a lease ID. There are few, so that they are reused.
-pub(crate) fn lease(client: &Client) -> i64 {
+pub(crate) fn lease(client: &impl Source) -> i64 {
     if client.one_in(15) { client.pick(&[0, RESERVED_LEASE]) } else { client.pick(&[1, 2, -3]) }
 }
 
 /// Picks a revision just before or after the current revision or the compaction revision.
-pub(crate) fn revision(client: &Client) -> i64 {
-    let (revision, compacted) = client.model(|it| (it.latest().revision(), it.latest().compacted));
+pub(crate) fn revision(client: &impl Source) -> i64 {
+    let (revision, compacted) = client.latest(|it| (it.revision(), it.compacted));
     let near = [revision, revision + 1, revision - client.below(9), revision - client.below(4)];
     if client.one_in(4) { compacted + client.below(3) - 1 } else { client.pick(&near) }
 }
 
-pub(crate) fn value(client: &Client) -> Vec<u8> {
+pub(crate) fn value(client: &impl Source) -> Vec<u8> {
     let length = client.pick(&[0, 1, 1, 6, 6, 6, 6, 6, 6, 6, 40, 250]);
-    client.executor().random().to_le_bytes().into_iter().cycle().take(length).collect()
+    client.random().to_le_bytes().into_iter().cycle().take(length).collect()
 }
 
-pub(crate) fn put(client: &Client) -> PutRequest {
+pub(crate) fn put(client: &impl Source) -> PutRequest {
     let ignore_value = client.one_in(10);
     let ignore_lease = client.one_in(10);
     let is_given = |is_ignored: bool| !is_ignored || client.one_in(8);
@@ -44,13 +62,13 @@ pub(crate) fn put(client: &Client) -> PutRequest {
     }
 }
 
-pub(crate) fn delete(client: &Client) -> DeleteRangeRequest {
+pub(crate) fn delete(client: &impl Source) -> DeleteRangeRequest {
     let key = if client.one_in(40) { vec![0] } else { key(client) };
     let range_end = if client.one_in(2) { range_end(client) } else { Vec::new() };
     DeleteRangeRequest { key, range_end, prev_kv: client.one_in(2) }
 }
 
-pub(crate) fn range(client: &Client) -> RangeRequest {
+pub(crate) fn range(client: &impl Source) -> RangeRequest {
     let revision = |one_in| if client.one_in(one_in) { revision(client) } else { 0 };
     let choice = |count| if client.one_in(100) { count } else { client.below(count) };
     RangeRequest {
@@ -70,7 +88,7 @@ pub(crate) fn range(client: &Client) -> RangeRequest {
     }
 }
 
-pub(crate) fn txn(client: &Client) -> TxnRequest {
+pub(crate) fn txn(client: &impl Source) -> TxnRequest {
     let only_reads = client.one_in(4);
     let mut txn = level(client, only_reads, 3);
     if client.one_in(12) {
@@ -83,8 +101,8 @@ pub(crate) fn txn(client: &Client) -> TxnRequest {
     txn
 }
 
-pub(crate) fn watch(client: &Client) -> WatchCreateRequest {
-    let (revision, compacted) = client.model(|it| (it.latest().revision(), it.latest().compacted));
+pub(crate) fn watch(client: &impl Source) -> WatchCreateRequest {
+    let (revision, compacted) = client.latest(|it| (it.revision(), it.compacted));
     let near = [revision - client.below(9), revision + client.below(9), compacted - 1];
     let filters = [&[][..], &[], &[], &[], &[], &[0], &[1], &[1, 7, 1], &[1, 0]];
     WatchCreateRequest {
@@ -100,7 +118,7 @@ pub(crate) fn watch(client: &Client) -> WatchCreateRequest {
     }
 }
 
-fn level(client: &Client, only_reads: bool, depth: u8) -> TxnRequest {
+fn level(client: &impl Source, only_reads: bool, depth: u8) -> TxnRequest {
     let operation = |_| match client.below(100) {
         _ if only_reads => Request::RequestRange(range(client)).into(),
         0 => RequestOp::default(),
@@ -118,10 +136,10 @@ fn level(client: &Client, only_reads: bool, depth: u8) -> TxnRequest {
 }
 
 /// Draws a comparison whose operand is near the key's current state, so that each result is likely.
-fn compare(client: &Client) -> Compare {
+fn compare(client: &impl Source) -> Compare {
     let key = key(client);
     let target = client.pick(&[0, 1, 2, 3, 4]);
-    let kv = client.model(|model| model.latest().get(&key).cloned()).unwrap_or_default();
+    let kv = client.latest(|it| it.get(&key).cloned()).unwrap_or_default();
     let offset = client.pick(&[0, 0, -1, 1]);
     let target_union = match if client.one_in(10) { client.pick(&[0, 3, 5]) } else { target } {
         0 => Some(TargetUnion::Version(kv.version + offset)),
@@ -135,12 +153,12 @@ fn compare(client: &Client) -> Compare {
     Compare { result: client.pick(&[0, 0, 1, 2, 3]), target, key, range_end, target_union }
 }
 
-fn key(client: &Client) -> Vec<u8> {
+fn key(client: &impl Source) -> Vec<u8> {
     if client.one_in(150) { Vec::new() } else { client.pick(&KEYS).into() }
 }
 
 /// Draws a range end, which may sort before the key. A long one brings a request near the size limits.
-fn range_end(client: &Client) -> Vec<u8> {
+fn range_end(client: &impl Source) -> Vec<u8> {
     if client.one_in(7) {
         return vec![b'd'; 130];
     }

@@ -22,6 +22,9 @@ use crate::knobs;
 use crate::transport::frame::Connection;
 use crate::transport::platform::TokioPlatform;
 
+mod cluster;
+mod fuzzer;
+
 const LEASE: LeaseId = LeaseId::new(7).unwrap();
 const RENEW: Request = Request::Renew { id: LEASE };
 const REVOKE: Request = Request::Revoke { id: LEASE };

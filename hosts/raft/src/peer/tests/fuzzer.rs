@@ -1,0 +1,455 @@
+//! Up to five peers under lost and reordered messages, crashes, membership changes and outside processes. Besides the
+//! rules of the [`World`], no member stops by mistake, and once the faults end every caller gets its answer.
+
+use lessor::{Command, Item, LeaseId, LogIndex, MemberId};
+use test_support::fuzz::{Case, Fuzzer, Offers};
+
+use super::world::{FOUNDERS, Packet, Setup, Work, World};
+use crate::codec;
+use crate::group::Flush;
+use crate::limits::LogLimits;
+use crate::peer::Tick;
+
+const FUZZER: Fuzzer = Fuzzer {
+    seeds: 500,
+    steps: 150,
+    situations: &[
+        "added",
+        "removed",
+        "backup",
+        "crash within a snapshot",
+        "crash within a change",
+        "vote within a save",
+        "two leaders",
+        "outsider",
+    ],
+};
+/// How many election timeouts the group may take to recover, once the faults have ended.
+const RECOVERY_TIMEOUTS: u64 = 60;
+const MAX_MEMBERS: u64 = 5;
+
+#[test]
+fn fuzzer() {
+    FUZZER.run(|case| {
+        let mut group = Group::new(case);
+        while let Some(step) = case.next(|offers| group.offer(offers)) {
+            group.take(case, step);
+            group.poll_calls(case);
+        }
+        group.finish(case);
+    });
+}
+
+/// What can happen next, mostly at one member.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Step {
+    Deliver(u64),
+    DeliverAll(u64),
+    Reorder(u64),
+    Duplicate(u64),
+    Lose(u64),
+    Save(u64),
+    RunJob(u64),
+    Apply(u64),
+    Defer(u64),
+    Tick(u64),
+    Timeout(u64),
+    Propose(u64),
+    Confirm(u64),
+    Campaign(u64),
+    Resign(u64),
+    Add(u64),
+    Remove(u64),
+    Backup(u64),
+    Crash(u64),
+    Isolate(u64),
+    Meet(u64),
+    /// A tick passes, and all work finishes, except for one member's saves.
+    Settle,
+}
+
+struct Group {
+    world: World,
+    /// Another group with the same IDs, or processes that have those IDs and no data.
+    outside: Option<World>,
+    calls: Vec<(u64, Call)>,
+}
+
+/// A call that a member has yet to answer.
+#[derive(Clone, Copy, Debug)]
+enum Call {
+    Add(MemberId),
+    Remove {
+        member: MemberId,
+        since: Tick,
+    },
+    /// A backup, with the index and the term at which the log ended.
+    Flush {
+        index: u64,
+        term: u64,
+    },
+}
+
+impl Group {
+    fn new(case: &Case<Step>) -> Self {
+        lessor::knobs::set(lessor::knobs::draw(crate::knobs::ALL, || case.bits()));
+        let setup = Setup {
+            group: 1,
+            election_ticks: case.pick(&[3, 4, 6]),
+            keep: case.pick(&[0, 1, 2, 8]),
+            limits: LogLimits { log: case.pick(&[64, 4 << 10, 1 << 20]) },
+            has_addresses: case.one_in(2),
+            requires_all: case.one_in(2),
+        };
+        let founders = &FOUNDERS[..case.pick(&[1, 2, 3, 3, 3])];
+        case.say(|| format!("{} founders with {setup:?}", founders.len()));
+        let mut world = World::bootstrap(setup, founders, case.bits());
+        if !case.one_in(4) {
+            case.say(|| "member 1 is elected".to_owned());
+            world.settle();
+            world.with(1, |machine| machine.peer.campaign());
+            world.settle();
+        }
+        Self { world, outside: None, calls: Vec::new() }
+    }
+
+    fn offer(&self, offers: &mut Offers<Step>) {
+        let world = &self.world;
+        let when = |is_enabled: bool, weight: u32| if is_enabled { weight } else { 0 };
+        offers.optional(12, Step::Settle);
+        for (&at, machine) in &world.machines {
+            if world.ended.contains_key(&at) {
+                continue;
+            }
+            let has_mail = world.network.iter().any(|packet| packet.to == at);
+            let leads = world.checker.leads(MemberId(at)).is_some();
+            let is_free = self.calls.iter().all(|(member, _)| *member != at);
+            offers.add(when(has_mail, 30), Step::Deliver(at));
+            offers.add(when(has_mail, 30), Step::DeliverAll(at));
+            offers.add(when(machine.saving.is_some(), 30), Step::Save(at));
+            offers.add(when(!machine.jobs.is_empty(), 40), Step::RunJob(at));
+            offers.add(when(!machine.engine.is_empty(), 20), Step::Apply(at));
+            offers.add(if leads { 8 } else { 3 }, Step::Tick(at));
+            offers.add(when(leads, 15), Step::Propose(at));
+            offers.optional(when(has_mail, 5), Step::Reorder(at));
+            offers.optional(when(has_mail, 3), Step::Duplicate(at));
+            offers.optional(when(has_mail, 4), Step::Lose(at));
+            offers.optional(when(!machine.engine.is_empty(), 4), Step::Defer(at));
+            offers.optional(1, Step::Timeout(at));
+            offers.optional(when(leads, 8), Step::Confirm(at));
+            offers.optional(when(!leads, 1), Step::Campaign(at));
+            offers.optional(when(leads, 2), Step::Resign(at));
+            offers.optional(when(leads && is_free, 8), Step::Add(at));
+            offers.optional(when(leads && is_free, 6), Step::Remove(at));
+            offers.optional(when(is_free, 1), Step::Backup(at));
+            offers.optional(if machine.peer.is_restoring() { 8 } else { 1 }, Step::Crash(at));
+            offers.optional(1, Step::Isolate(at));
+            // A member without entries joins any group that asks it to.
+            offers.optional(when(machine.peer.outbox.stores.has_entries, 1), Step::Meet(at));
+        }
+    }
+
+    fn take(&mut self, case: &Case<Step>, step: Step) {
+        let world = &mut self.world;
+        let stopped = world.ended.len();
+        match step {
+            Step::Deliver(at) | Step::DeliverAll(at) | Step::Reorder(at) | Step::Duplicate(at) => {
+                let count = if step == Step::DeliverAll(at) { mail(world, at).len() } else { 1 };
+                (0..count).for_each(|_| deliver(case, world, at, step));
+            }
+            Step::Lose(at) => {
+                let packet = world.network.remove(case.pick(&mail(world, at))).unwrap();
+                case.say(|| format!("lost: {}", describe(&packet)));
+                if case.one_in(2) && !world.ended.contains_key(&packet.from) {
+                    world.with(packet.from, |it| it.peer.handle_unreachable(MemberId(at)));
+                }
+            }
+            Step::Save(at) => world.with(at, |machine| {
+                let is_skipped = machine.saving.take_if(|it| it.is_optional && case.one_in(2));
+                case.say(|| {
+                    format!("member {at} {} its batch", is_skipped.map_or("saves", |_| "skips"))
+                });
+                machine.write();
+                machine.peer.handle_saved();
+            }),
+            Step::RunJob(at) => {
+                case.say(|| format!("member {at} finishes a job of a snapshot"));
+                world.run_job(at);
+            }
+            Step::Apply(at) => {
+                world.apply(at, case.pick(&[1, 2, 100]));
+                case.say(|| format!("member {at} stores up to {}", world.machines[&at].stored));
+            }
+            Step::Defer(at) => world.with(at, |machine| {
+                if let Some(Work::Apply(index)) = machine.engine.front()
+                    && !machine.peer.is_restoring()
+                {
+                    case.say(|| format!("member {at} applies {index}, only in memory"));
+                    machine.peer.handle_deferred(*index);
+                }
+            }),
+            Step::Tick(at) | Step::Timeout(at) => {
+                let ticks = if step == Step::Tick(at) { 1 } else { 2 * world.setup.election_ticks };
+                case.say(|| format!("member {at} gets {ticks} ticks"));
+                (0..ticks).for_each(|_| world.tick(at));
+            }
+            Step::Propose(at) => {
+                for _ in 0..case.pick(&[1, 1, 3]) {
+                    let bytes = case.pick(&[0, 1, 100, 600]);
+                    case.say(|| format!("member {at} proposes an item of {bytes} bytes"));
+                    let items = vec![Item::from("i".repeat(bytes))];
+                    world.propose_command(
+                        at,
+                        Command::Attach { id: LeaseId::new(1).unwrap(), items },
+                    );
+                }
+            }
+            Step::Confirm(at) => {
+                case.say(|| format!("member {at} starts a ReadIndex round"));
+                world.confirm(at);
+            }
+            Step::Campaign(at) => {
+                case.say(|| format!("member {at} campaigns"));
+                world.with(at, |machine| machine.peer.campaign());
+            }
+            Step::Resign(at) => {
+                case.say(|| format!("member {at} resigns"));
+                world.with(at, |machine| machine.peer.resign(case.pick(&[0, 10])));
+            }
+            Step::Add(at) => {
+                let member = (1 + world.machines.len() as u64).min(MAX_MEMBERS);
+                case.say(|| format!("member {at} is asked to add member {member}"));
+                if !world.machines.contains_key(&member) {
+                    world.start(member, Vec::new());
+                }
+                self.calls.push((at, Call::Add(MemberId(member))));
+            }
+            Step::Remove(at) => {
+                let member = MemberId(1 + case.below(world.machines.len() as u64));
+                case.say(|| format!("member {at} is asked to remove member {member}"));
+                self.calls.push((at, Call::Remove { member, since: world.machine(at).peer.now() }));
+            }
+            Step::Backup(at) => {
+                case.say(|| format!("member {at} is asked for a backup"));
+                let peer = &world.machines[&at].peer;
+                let term = peer.node.raft.raft_log.last_term();
+                self.calls.push((at, Call::Flush { index: peer.last_index(), term }));
+            }
+            Step::Crash(at) => {
+                let machine = world.machine(at);
+                let is_written = machine.saving.is_some() && case.one_in(2);
+                case.say(|| {
+                    format!("member {at} crashes; its last batch is written: {is_written}")
+                });
+                case.reach("crash within a snapshot", machine.peer.is_restoring());
+                case.reach("crash within a change", machine.peer.node.raft.has_pending_conf());
+                if is_written {
+                    machine.write();
+                }
+                self.restart(at);
+            }
+            Step::Isolate(at) => {
+                let fault = if case.one_in(3) { &mut world.blocked } else { &mut world.cut_off };
+                *fault = fault.is_none().then_some(at);
+                case.say(|| format!("cut off: {:?}; deaf: {:?}", world.cut_off, world.blocked));
+            }
+            Step::Meet(at) => self.meet(case, at),
+            Step::Settle => {
+                let slow = case.below(2 * MAX_MEMBERS);
+                case.say(|| {
+                    format!("a tick passes; all work finishes, but not the saves of member {slow}")
+                });
+                world.machines.entry(slow).and_modify(|machine| machine.fsync = u64::MAX);
+                world.run(1);
+                world.machines.entry(slow).and_modify(|machine| machine.fsync = 0);
+            }
+        }
+        let world = &self.world;
+        assert_eq!(world.ended.len(), stopped, "a member has stopped: {:?}", world.ended);
+        case.reach("two leaders", world.machines.values().filter(|it| it.peer.leads()).count() > 1);
+    }
+
+    fn restart(&mut self, at: u64) {
+        self.calls.retain(|(member, _)| *member != at);
+        self.world.restart(at);
+    }
+
+    /// A member reaches an outside process at a peer's address, and the two exchange their messages.
+    fn meet(&mut self, case: &Case<Step>, at: u64) {
+        let world = &mut self.world;
+        let outside = self.outside.get_or_insert_with(|| {
+            let setup = Setup { group: case.pick(&[1, 2]), ..world.setup };
+            let mut outside = World::bootstrap(setup, &FOUNDERS, case.bits());
+            let has_data = case.one_in(2);
+            case.say(|| {
+                format!("outside processes of group {}; with data: {has_data}", setup.group)
+            });
+            outside.settle();
+            if has_data {
+                outside.with(1, |machine| machine.peer.campaign());
+                outside.settle();
+            }
+            outside
+        });
+        let other = 1 + case.below(3);
+        let peer = &world.machines[&at].peer;
+        let stores = peer.outbox.stores.clone();
+        // A member accepts the first store that it meets under an ID.
+        if other == at || !stores.by_member.contains_key(&other) || !peer.persistence.has_started()
+        {
+            return;
+        }
+        case.say(|| format!("member {at} meets an outside process with the ID {other}"));
+        let has_leader = peer.node.raft.leader_id != raft::INVALID_ID;
+        let end = outside.end;
+        world.with(at, |machine| machine.peer.gossip());
+        let outgoing = |it: &&Packet| (it.from, it.to) == (at, other);
+        world.network.iter().filter(outgoing).for_each(|packet| outside.receive(packet));
+        if !outside.ended.contains_key(&other) {
+            outside.tick(other);
+        }
+        for packet in outside.network.drain(..).filter(|it| (it.from, it.to) == (other, at)) {
+            case.reach("outsider", true);
+            world.receive(&packet);
+        }
+        assert_eq!(outside.end, end, "the outside process has received entries");
+        assert_eq!(world.machines[&at].peer.outbox.stores, stores, "an outsider was believed");
+        if let Some(why) = world.ended.get(&at) {
+            assert!(!has_leader, "an outside process has stopped a serving member: {why}");
+            self.restart(at);
+        }
+    }
+
+    fn poll_calls(&mut self, case: &Case<Step>) {
+        for (at, call) in std::mem::take(&mut self.calls) {
+            if !self.world.ended.contains_key(&at) && !self.poll_call(case, at, call) {
+                self.calls.push((at, call));
+            }
+        }
+    }
+
+    /// Returns whether the call is answered.
+    fn poll_call(&mut self, case: &Case<Step>, at: u64, call: Call) -> bool {
+        let world = &mut self.world;
+        let mut result = Ok(false);
+        match call {
+            Call::Add(member) => {
+                world.with(at, |machine| result = machine.peer.poll_add(member));
+                case.reach("added", result == Ok(true));
+            }
+            Call::Remove { member, since } => {
+                world.with(at, |machine| result = machine.peer.poll_remove(member, since));
+                // The operator may switch a removed member off.
+                if result == Ok(true) && world.machines[&at].peer.directory.is_removed(member.0) {
+                    case.reach("removed", true);
+                    world.ended.insert(member.0, "it was removed".to_owned());
+                }
+            }
+            Call::Flush { index, term } => {
+                let machine = &world.machines[&at];
+                let flush = machine.peer.poll_flush(index);
+                if matches!(flush, Some(Flush::Done)) {
+                    case.reach("backup", true);
+                    let is_kept = machine.peer.node.raft.raft_log.match_term(index, term);
+                    assert!(!is_kept || machine.stored >= index, "a backup lacks entry {index}");
+                }
+                result = Ok(flush.is_some());
+            }
+        }
+        let is_answered = result != Ok(false);
+        if is_answered {
+            case.say(|| format!("    member {at} answers {call:?} with {result:?}"));
+        }
+        is_answered
+    }
+
+    /// Ends the faults. The group must answer all calls, commit, confirm a read and catch up.
+    fn finish(&mut self, case: &Case<Step>) {
+        case.say(|| "the faults end".to_owned());
+        self.world.cut_off = None;
+        self.world.blocked = None;
+        let first_round = self.world.proposals + 1;
+        let mut pending = None;
+        for _ in 0..RECOVERY_TIMEOUTS * u64::from(self.world.setup.election_ticks) {
+            // A backup must finish under load, so it is polled while the next entry is in flight.
+            let has_backup = self.calls.iter().any(|(_, call)| matches!(call, Call::Flush { .. }));
+            for member in self.world.running() {
+                if has_backup || self.world.machines[&member].confirmed < first_round {
+                    self.world.propose(member);
+                }
+            }
+            self.poll_calls(case);
+            let stopped = self.world.ended.len();
+            self.world.run(1);
+            assert_eq!(self.world.ended.len(), stopped, "stopped: {:?}", self.world.ended);
+            pending = self.pending(first_round);
+            if pending.is_none() {
+                return;
+            }
+        }
+        panic!("{}, {RECOVERY_TIMEOUTS} election timeouts after the faults", pending.unwrap());
+    }
+
+    /// What the group has yet to do.
+    fn pending(&self, first_round: u64) -> Option<String> {
+        let world = &self.world;
+        if let Some((at, call)) = self.calls.first() {
+            return Some(format!("member {at} has not answered {call:?}"));
+        }
+        let serving = |id| Some((id, world.machines[&id].peer.members().ok()?));
+        let Some((leader, members)) = world.running().into_iter().find_map(serving) else {
+            return Some("no member leads".to_owned());
+        };
+        if world.machines[&leader].confirmed < first_round {
+            return Some(format!("leader {leader} has not confirmed a read"));
+        }
+        let is_behind = |it: &&crate::GroupMember| {
+            !it.votes || LogIndex(world.machines[&it.member.0].stored) != world.end
+        };
+        members.iter().find(is_behind).map(|member| format!("{member:?} has not caught up"))
+    }
+}
+
+/// The positions of the messages to a member.
+fn mail(world: &World, to: u64) -> Vec<usize> {
+    (0..world.network.len()).filter(|position| world.network[*position].to == to).collect()
+}
+
+fn deliver(case: &Case<Step>, world: &mut World, at: u64, step: Step) {
+    let mail = mail(world, at);
+    let mut position = case.pick(&mail);
+    if step != Step::Reorder(at) {
+        let from = world.network[position].from;
+        position = *mail.iter().find(|it| world.network[**it].from == from).unwrap();
+    }
+    let packet = &world.network[position];
+    case.say(|| describe(packet));
+    let is_saving = world.machines[&at].saving.is_some();
+    let vote = world.machines[&at].peer.node.raft.vote;
+    if step == Step::Duplicate(at) {
+        case.say(|| "    a copy stays in the network".to_owned());
+        world.network.push_back(Packet { bytes: packet.bytes.clone(), ..*packet });
+    }
+    world.deliver(position);
+    case.reach("vote within a save", is_saving && world.machine(at).peer.node.raft.vote != vote);
+}
+
+fn describe(Packet { from, to, bytes }: &Packet) -> String {
+    let envelope = codec::decode(bytes).unwrap();
+    let content = match (envelope.message, envelope.control) {
+        (Some(it), _) => format!(
+            "{:?} of term {}, index {}, commit {}, {} entries{}",
+            it.msg_type,
+            it.term,
+            it.index,
+            it.commit,
+            it.entries.len(),
+            if it.reject { ", rejected" } else { "" }
+        ),
+        (_, Some(codec::Control::Chunk(chunk))) => format!("a chunk at offset {}", chunk.offset),
+        (_, Some(codec::Control::ChunkAck(ack))) => format!("an ack of offset {}", ack.offset),
+        (_, Some(codec::Control::Gossip { .. })) => "gossip".to_owned(),
+        (None, None) => "a notice".to_owned(),
+    };
+    format!("member {from} to member {to}: {content}")
+}

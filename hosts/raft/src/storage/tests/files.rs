@@ -1,0 +1,152 @@
+//! A directory of [`Disk`]s, whose names need an fsync of their own.
+
+use std::collections::BTreeMap;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock, Mutex};
+
+use lessor::backend::{BackendError, OpenFile, RedbBackend};
+use redb::StorageBackend;
+use test_support::disk::{Disk, Power};
+
+use crate::lock;
+use crate::storage::files::FileSystem;
+
+pub(super) const STORE: &str = "/store";
+pub(super) const JOURNAL: &str = "/store.journal";
+pub(super) const BLOCK_BYTES: usize = 4_096;
+
+type Names = BTreeMap<PathBuf, Disk>;
+
+#[derive(Debug)]
+pub(super) struct Files {
+    pub(super) power: Power,
+    pub(super) is_full: AtomicBool,
+    names: Arc<Mutex<Names>>,
+    durable_names: Mutex<Names>,
+    journal_blocks: usize,
+}
+
+/// An empty lease store. It is compacted, because each power loss copies it.
+static EMPTY_STORE: LazyLock<Vec<u8>> = LazyLock::new(|| {
+    let disk = Disk::default();
+    let database = RedbBackend::with_storage(disk.clone()).unwrap().database();
+    Arc::into_inner(database).unwrap().compact().unwrap();
+    disk.bytes()
+});
+
+impl Files {
+    /// A directory with an empty lease store.
+    pub(super) fn new(journal_blocks: usize) -> Arc<Self> {
+        Self::with(journal_blocks, [(STORE.into(), EMPTY_STORE.clone())])
+    }
+
+    fn with(journal_blocks: usize, all: impl IntoIterator<Item = (PathBuf, Vec<u8>)>) -> Arc<Self> {
+        let power = Power::default();
+        let disk = |(path, bytes)| (path, Disk::new(bytes, &power));
+        let names: Names = all.into_iter().map(disk).collect();
+        Arc::new(Self {
+            is_full: AtomicBool::new(false),
+            durable_names: Mutex::new(names.clone()),
+            names: Arc::new(Mutex::new(names)),
+            journal_blocks,
+            power,
+        })
+    }
+
+    /// What a power loss leaves. `survives` decides on each name, length and sector that is not durable.
+    pub(super) fn after_power_loss(&self, survives: &mut dyn FnMut() -> bool) -> Arc<Self> {
+        let mut names = lock(&self.durable_names).clone();
+        let current = lock(&self.names).clone();
+        names.retain(|path, _| current.contains_key(path) || !survives());
+        names.extend(current.into_iter().filter(|_| survives()));
+        let content = |(path, disk): (PathBuf, Disk)| (path, disk.surviving_bytes(survives));
+        Self::with(self.journal_blocks, names.into_iter().map(content))
+    }
+
+    pub(super) fn get(&self, path: impl AsRef<Path>) -> io::Result<Disk> {
+        lock(&self.names).get(path.as_ref()).cloned().ok_or(io::ErrorKind::NotFound.into())
+    }
+}
+
+impl FileSystem for Files {
+    fn open_store(&self, path: &Path, _: usize) -> Result<RedbBackend, BackendError> {
+        RedbBackend::with_storage(self.get(path).map_err(BackendError::other)?)
+    }
+
+    fn read(&self, path: &Path) -> io::Result<Box<dyn Read>> {
+        Ok(Box::new(io::Cursor::new(self.get(path)?.bytes())))
+    }
+
+    fn open(&self, path: &Path) -> io::Result<Box<dyn StorageBackend>> {
+        Ok(Box::new(self.get(path)?))
+    }
+
+    fn create(&self, path: &Path, _: Option<&Path>) -> io::Result<OpenFile> {
+        self.power.operate()?;
+        let empty = || Disk::new(Vec::new(), &self.power);
+        let disk = lock(&self.names).entry(path.to_owned()).or_insert_with(empty).clone();
+        let content = Box::new(disk.clone());
+        let names = self.names.clone();
+        let is_at = move |path: &Path| {
+            lock(&names).get(path).map(|it| it.is(&disk)).ok_or(io::ErrorKind::NotFound.into())
+        };
+        Ok(OpenFile { content, is_at: Box::new(is_at) })
+    }
+
+    fn create_temporary(&self, directory: &Path) -> io::Result<(PathBuf, Box<dyn StorageBackend>)> {
+        let mut paths = (0..).map(|number| directory.join(format!(".tmp{number}")));
+        let path = paths.find(|path| self.get(path).is_err()).unwrap();
+        self.create(&path, None).map(|file| (path, file.content))
+    }
+
+    fn create_directory(&self, _: &Path) -> io::Result<()> {
+        self.power.operate()
+    }
+
+    fn exists(&self, path: &Path) -> io::Result<bool> {
+        Ok(self.get(path).is_ok())
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        let disk = self.get(from)?;
+        self.remove(from)?;
+        lock(&self.names).insert(to.to_owned(), disk);
+        Ok(())
+    }
+
+    fn persist(&self, temporary: &Path, to: &Path) -> io::Result<()> {
+        if self.exists(to)? {
+            return Err(io::ErrorKind::AlreadyExists.into());
+        }
+        self.rename(temporary, to)
+    }
+
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        self.power.operate()?;
+        lock(&self.names).remove(path).map(drop).ok_or(io::ErrorKind::NotFound.into())
+    }
+
+    fn sync_directory(&self, _: &Path) -> io::Result<()> {
+        self.power.operate()?;
+        lock(&self.durable_names).clone_from(&lock(&self.names));
+        Ok(())
+    }
+
+    fn resolve(&self, path: &Path) -> PathBuf {
+        path.to_owned()
+    }
+
+    fn spool_directory<'a>(&self, _: &'a Path) -> Option<&'a Path> {
+        None
+    }
+
+    fn free_bytes(&self, _: &Path) -> Option<u64> {
+        self.is_full.load(Ordering::Relaxed).then_some(0)
+    }
+
+    fn journal_bytes(&self) -> u64 {
+        (self.journal_blocks * BLOCK_BYTES) as u64
+    }
+}

@@ -1,0 +1,415 @@
+//! A host of the core, which compares each call with the [reference model](lessor_spec::Core).
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use lessor::{
+    Checkpoint, Command, Config, Effect, Error, Input, Instant, Item, LeaseId, LeaseOrder,
+    LeaseRecord, Lessor, Snapshot, Ticket, Ttl, Write,
+};
+use lessor_spec::{Core, Expected, SECOND};
+
+use super::bugs::{Adapter, Bug, THE_MODEL};
+
+pub(super) const IDS: [i64; 8] = [i64::MIN, -1, 1, 2, 3, 4, 1 << 40, i64::MAX];
+pub(super) const ITEMS: [&str; 6] =
+    ["", "a", "b", "c", "long/enough/for/two", "long/enough/for/two words"];
+
+/// A host that checks every call against a model, a store and the proposals in flight.
+pub(super) struct Harness {
+    pub(super) adapter: Adapter,
+    pub(super) model: Core,
+    pub(super) clock: u64,
+    leases: BTreeMap<LeaseId, LeaseRecord>,
+    items: BTreeMap<Item, LeaseId>,
+    /// Checkpoints in flight, and batches whose revokes are in flight.
+    pub(super) proposed: VecDeque<Vec<Checkpoint>>,
+    pub(super) expired: VecDeque<Vec<LeaseId>>,
+    tickets: BTreeMap<Ticket, LeaseId>,
+    answers: BTreeMap<Ticket, Result<Ttl, Error>>,
+    /// Cancelled renews.
+    forgotten: BTreeSet<Ticket>,
+    /// The command whose last chunk is still to come.
+    pub(super) applying: Option<Command>,
+    /// Whether a checkpoint that this primary did not propose was applied since its promotion.
+    noisy: bool,
+    /// Whether results and effects are compared with the model.
+    uses_model: bool,
+    left: Vec<u64>,
+    digests: BTreeMap<u64, Snapshot>,
+    /// The situations since the fuzzer last took them.
+    pub(super) reached: Vec<&'static str>,
+}
+
+impl Harness {
+    pub(super) fn new(config: &Config, as_data: bool, bug: Bug, uses_model: bool) -> Self {
+        Self {
+            adapter: Adapter::new(config, as_data, bug),
+            model: Core::new(config.revoke_rate, config.retry_interval, config.checkpoint_interval),
+            clock: 0,
+            leases: BTreeMap::new(),
+            items: BTreeMap::new(),
+            proposed: VecDeque::new(),
+            expired: VecDeque::new(),
+            tickets: BTreeMap::new(),
+            answers: BTreeMap::new(),
+            forgotten: BTreeSet::new(),
+            applying: None,
+            noisy: false,
+            left: Vec::new(),
+            uses_model,
+            digests: BTreeMap::new(),
+            reached: Vec::new(),
+        }
+    }
+
+    /// Applies a command, whole or only its first chunk.
+    pub(super) fn apply(&mut self, command: Command, is_chunked: bool) {
+        self.noisy |= matches!(command, Command::Checkpoint { .. }) && self.model.primary;
+        if !is_chunked {
+            return self.call(&Input::Apply(command));
+        }
+        let result = self.adapter.core.begin(Instant::from_nanos(self.clock), command.clone());
+        self.applying = Some(command);
+        self.check_chunk(result);
+    }
+
+    pub(super) fn resume_apply(&mut self) {
+        let result = self.adapter.core.resume_apply(Instant::from_nanos(self.clock));
+        self.check_chunk(result);
+    }
+
+    /// The model applies a command at once, together with the core's last chunk.
+    fn check_chunk(&mut self, is_done: Result<bool, Error>) {
+        let input = Input::Apply(self.applying.clone().expect("a command has begun"));
+        let effects = self.adapter.drain();
+        if is_done == Ok(false) {
+            self.model.pass(self.clock);
+            return self.check(&Expected::nothing(), Ok(()), effects, None, &input);
+        }
+        self.applying = None;
+        let expected = self.model.input(self.clock, &input);
+        self.settle(&expected, is_done.map(drop), effects, &input);
+    }
+
+    /// Renews a lease. `asked` is when the renew arrived, if that was earlier.
+    pub(super) fn renew(&mut self, id: LeaseId, asked: Option<Instant>) {
+        let ticket = Ticket(self.tickets.len() as u64);
+        self.tickets.insert(ticket, id);
+        self.call(&asked.map_or(Input::Renew { ticket, id }, |asked| Input::RenewAsked {
+            asked,
+            ticket,
+            id,
+        }));
+    }
+
+    pub(super) fn waiting_renews(&self) -> impl Iterator<Item = Ticket> {
+        let waits = |ticket: &Ticket| {
+            !self.answers.contains_key(ticket) && !self.forgotten.contains(ticket)
+        };
+        self.tickets.keys().copied().filter(waits)
+    }
+
+    pub(super) fn forget_renew(&mut self, ticket: Ticket) {
+        self.forgotten.insert(ticket);
+        self.call(&Input::ForgetRenew { ticket, id: self.tickets[&ticket] });
+    }
+
+    pub(super) fn promote(&mut self, extend: Duration) {
+        if !self.model.primary {
+            // The host must have applied every entry of earlier terms before.
+            self.proposed.clear();
+            self.noisy = false;
+        }
+        self.reach("smoothing", self.model.leases.len() >= self.model.rate);
+        self.call(&Input::Promote { extend });
+    }
+
+    fn reach(&mut self, situation: &'static str, is_reached: bool) {
+        self.reached.extend(is_reached.then_some(situation));
+    }
+
+    pub(super) fn arrive(&mut self) {
+        let Some(checkpoints) = self.proposed.pop_front() else { return };
+        let overtaken = checkpoints
+            .iter()
+            .any(|checkpoint| checkpoint.remaining.is_none() && self.is_in_flight(checkpoint.id));
+        self.reach("behind a checkpoint", overtaken);
+        self.call(&Input::Apply(Command::Checkpoint { checkpoints }));
+    }
+
+    pub(super) fn revoke_expired(&mut self) {
+        for id in self.expired.pop_front().unwrap_or_default() {
+            self.call(&Input::Apply(Command::Revoke { id }));
+        }
+    }
+
+    /// Whether a checkpoint that would shorten a renewed TTL is in flight.
+    fn is_in_flight(&self, id: LeaseId) -> bool {
+        self.proposed
+            .iter()
+            .flatten()
+            .any(|checkpoint| checkpoint.id == id && checkpoint.remaining.is_some())
+    }
+
+    pub(super) fn call(&mut self, input: &Input) {
+        let timeout = self.adapter.poll_timeout();
+        let expected = self.model.input(self.clock, input);
+        let result = self.adapter.input(self.clock, input.clone());
+        let effects = self.adapter.drain();
+        if *input == Input::Timeout {
+            let early = timeout.is_none_or(|at| self.model.now < at);
+            assert!(!early || effects.is_empty(), "early at {}: {effects:?}", self.model.now);
+            let timeout = self.adapter.poll_timeout();
+            assert!(
+                timeout.is_none_or(|at| at > self.model.now),
+                "after a timeout at {} comes one at {timeout:?}",
+                self.model.now
+            );
+            self.reach("held", self.model.held && expected.expired.is_empty());
+        }
+        self.settle(&expected, result, effects, input);
+    }
+
+    fn settle(
+        &mut self,
+        expected: &Expected,
+        result: Result<(), Error>,
+        effects: Vec<Effect>,
+        input: &Input,
+    ) {
+        let revoked = match input {
+            Input::Apply(Command::Revoke { id }) => Some(*id),
+            Input::Apply(_)
+            | Input::Renew { .. }
+            | Input::RenewAsked { .. }
+            | Input::ForgetRenew { .. }
+            | Input::Promote { .. }
+            | Input::Demote
+            | Input::HoldExpired(_)
+            | Input::Timeout => None,
+        };
+        if let Some(id) = revoked {
+            // The revoke was proposed after these checkpoints, so they are already applied or lost.
+            for checkpoints in &mut self.proposed {
+                checkpoints.retain(|checkpoint| checkpoint.id != id);
+            }
+        }
+        self.check(expected, result, effects, revoked, input);
+    }
+
+    pub(super) fn recover(&mut self) {
+        let snapshot = self.model.snapshot();
+        if self.applying.take().is_some() {
+            // The host drops the writes of the unfinished command.
+            self.items = snapshot.items.iter().cloned().collect();
+        }
+        let expected = self.model.recover(self.clock);
+        let result = self.adapter.recover(self.clock, &snapshot);
+        assert_eq!(result, Ok(()));
+        let mut effects = self.adapter.drain();
+        if self.adapter.bug == Bug::WriteOfARecovery {
+            let records = snapshot.leases.iter().copied();
+            effects.extend(records.map(|record| Effect::Write(Write::PutLease(record))));
+        }
+        let changes = |effect: &Effect| matches!(effect, Effect::Write(_) | Effect::RangeDelete(_));
+        assert!(!effects.iter().any(changes), "recovering writes nothing: {effects:?}");
+        self.check(&expected, Ok(()), effects, None, &Input::Demote);
+    }
+
+    pub(super) fn recover_broken(&mut self) {
+        let mut snapshot = self.model.snapshot();
+        if let Some(record) = snapshot.leases.first().copied() {
+            snapshot.leases.push(record);
+        } else {
+            snapshot.items.push((Item::from("a"), LeaseId::new(1).unwrap()));
+        }
+        let result = self.adapter.recover(self.clock, &snapshot);
+        assert!(result.is_err(), "a snapshot that contradicts itself is refused");
+        let effects = self.adapter.drain();
+        self.check(&Expected::nothing(), Ok(()), effects, None, &Input::Demote);
+    }
+
+    /// Checks the result and the effects of a call, and all observable state.
+    fn check(
+        &mut self,
+        expected: &Expected,
+        result: Result<(), Error>,
+        effects: Vec<Effect>,
+        revoked: Option<LeaseId>,
+        input: &Input,
+    ) {
+        let mut found = Expected { result, ..Expected::nothing() };
+        for effect in effects {
+            match effect {
+                Effect::Write(write) => {
+                    let changes = self.write(write.clone());
+                    assert!(changes, "{write:?} was written already");
+                }
+                Effect::RangeDelete(delete) => {
+                    self.reach("range deletes", true);
+                    assert_eq!(Some(delete.lease), revoked, "only a revoke deletes");
+                    assert!(self.leases.contains_key(&delete.lease), "items go first");
+                    let held =
+                        |(item, id): (&Item, &LeaseId)| (*id == delete.lease).then(|| item.clone());
+                    let held: Vec<Item> = self.items.iter().filter_map(held).collect();
+                    assert_eq!(&delete.items, &held, "all items, in ascending order");
+                    assert!(!held.is_empty(), "there is something to delete");
+                    self.items.retain(|_, id| *id != delete.lease);
+                }
+                Effect::Expired(batch) => {
+                    assert!(found.expired.is_empty(), "one batch at a time");
+                    assert!(!batch.leases.is_empty(), "a batch is never empty");
+                    self.left.extend(batch.leases.iter().map(|_| self.model.now));
+                    self.reach("batches", true);
+                    self.reach("long batches", batch.leases.len() > 1);
+                    let came = |id: &LeaseId| self.expired.iter().flatten().any(|old| old == id);
+                    let is_repeated = batch.leases.iter().any(came);
+                    self.reach("again", is_repeated);
+                    self.expired.push_back(batch.leases.clone());
+                    found.expired = batch.leases;
+                }
+                Effect::Checkpoint(checkpoints) => {
+                    self.reach("checkpoints", true);
+                    found.proposals.extend(checkpoints.iter().map(|c| (c.id, c.remaining)));
+                    self.proposed.push_back(checkpoints);
+                }
+                Effect::Host(command) => {
+                    self.reach("host commands", true);
+                    found.of_host.push(command);
+                }
+                Effect::Renewed { ticket, result } => {
+                    let before = self.answers.insert(ticket, result);
+                    assert_eq!(before, None, "{ticket:?} is answered once");
+                    found.answers.insert(ticket, result);
+                }
+            }
+        }
+        found.proposals.sort_unstable();
+        if self.uses_model {
+            let now = self.model.now;
+            assert_eq!(&found, expected, "{THE_MODEL} of {input:?} at {now}");
+        }
+        for (ticket, result) in &found.answers {
+            let own = matches!(input,
+                Input::Renew { ticket: own, .. } | Input::RenewAsked { ticket: own, .. }
+                    if own == ticket);
+            self.reach("granted renews", result.is_ok() && own);
+            self.reach("late renews", result.is_ok() && !own);
+            self.reach("refused renews", result.is_err());
+            let cut = result.is_ok() && !self.noisy && self.is_in_flight(self.tickets[ticket]);
+            assert!(!cut, "no checkpoint in flight cuts the promise to {ticket:?} short");
+        }
+        self.compare();
+    }
+
+    /// Applies a write, and returns whether it changes anything.
+    fn write(&mut self, write: Write) -> bool {
+        match write {
+            Write::PutLease(record) => self.leases.insert(record.id, record) != Some(record),
+            Write::DeleteLease(id) => self.leases.remove(&id).is_some(),
+            Write::PutItem(item, id) => self.items.insert(item, id) != Some(id),
+            Write::DeleteItem(item) => self.items.remove(&item).is_some(),
+        }
+    }
+
+    fn compare(&mut self) {
+        let core = &self.adapter.core;
+        let model = &self.model;
+        core.check();
+        assert_eq!(core.is_applying(), self.applying.is_some());
+        if self.applying.is_some() {
+            return;
+        }
+        let snapshot = core.snapshot();
+        assert_eq!(&snapshot, &model.snapshot());
+        let stored = Snapshot {
+            leases: self.leases.values().copied().collect(),
+            items: self.items.iter().map(|(item, id)| (item.clone(), *id)).collect(),
+        };
+        assert_eq!(&snapshot, &stored, "the writes fold to the state");
+        assert_eq!(core.len(), model.leases.len());
+        assert_eq!(core.is_empty(), model.leases.is_empty());
+        assert_eq!(core.is_primary(), model.primary);
+        for item in ITEMS.map(Item::from) {
+            assert_eq!(core.lease_of(&item), model.items.get(&item).copied());
+        }
+        for id in IDS.map(|id| LeaseId::new(id).unwrap()) {
+            let row = model.leases.get(&id);
+            let expiry = row.filter(|_| model.primary).map(|row| row.expiry);
+            for at in [self.clock, model.now.saturating_add(SECOND)] {
+                let left = expiry.map(|expiry| expiry.saturating_sub(at.max(model.now)));
+                let remaining = core.remaining(Instant::from_nanos(at), id);
+                let left = left.map(Duration::from_nanos);
+                assert_eq!(remaining, left, "what is left of lease {id}");
+            }
+            let lease = core.lookup(id);
+            assert_eq!(lease.map(|lease| lease.record), row.map(|row| row.record(id)));
+            let expiry = expiry.map(Instant::from_nanos);
+            assert_eq!(lease.and_then(|lease| lease.expiry), expiry);
+            let items = model.items.iter().filter(|(_, holder)| **holder == id);
+            assert!(core.items(id).eq(items.map(|(item, _)| item)), "items of lease {id}");
+        }
+        let mut listed: Vec<_> = model.leases.iter().map(|(id, row)| (row.expiry, *id)).collect();
+        if model.primary {
+            listed.sort_unstable();
+        }
+        let listed: Vec<LeaseId> = listed.into_iter().map(|(_, id)| id).collect();
+        let found = core.leases(LeaseOrder::Expiry, None, usize::MAX);
+        assert_eq!(found.iter().map(|lease| lease.record.id).collect::<Vec<_>>(), listed);
+
+        if let Some(next) = model.next() {
+            let timeout = self.adapter.poll_timeout();
+            assert!(
+                timeout.is_some_and(|at| at <= next),
+                "something is due at {next}, and the lessor wants to be called at {timeout:?}"
+            );
+        }
+        let mut fresh = Lessor::new(&Config::default());
+        assert_eq!(fresh.recover(Instant::ZERO, &snapshot), Ok(()));
+        let digest = self.adapter.digest(core);
+        assert_eq!(self.adapter.digest(&fresh), digest, "the same state has the same digest");
+        let other = self.digests.entry(digest).or_insert_with(|| snapshot.clone());
+        assert_eq!(&*other, &snapshot, "another state has another digest");
+    }
+
+    /// Drains all pending work. Then no renew is pending, and the rate was never exceeded.
+    pub(super) fn finish(&mut self) {
+        while self.applying.is_some() {
+            self.resume_apply();
+        }
+        self.call(&Input::HoldExpired(false));
+        let mut rounds = 0;
+        while self.model.primary && self.answers.len() + self.forgotten.len() < self.tickets.len() {
+            if self.model.now > u64::MAX / 2 {
+                // The clock may saturate before the leases of the pending renews expire.
+                self.call(&Input::Demote);
+                break;
+            }
+            rounds += 1;
+            assert!(rounds < 300, "renews wait for ever");
+            let timeout = self.adapter.poll_timeout().unwrap_or(0).min(u64::MAX / 2 + 1);
+            // Long enough for a retry, and for the rate limit to admit another batch.
+            let pause = self.model.retry.max(self.model.window());
+            self.clock = timeout.max(self.model.now.saturating_add(pause));
+            self.call(&Input::Timeout);
+            while !self.proposed.is_empty() {
+                self.arrive();
+            }
+            while !self.expired.is_empty() {
+                self.revoke_expired();
+            }
+        }
+        let mut answered: BTreeSet<Ticket> = self.answers.keys().copied().collect();
+        for ticket in &self.forgotten {
+            assert!(answered.insert(*ticket), "{ticket:?} was forgotten, and is answered");
+        }
+        assert!(answered.iter().eq(self.tickets.keys()), "every renew is answered");
+        let limit = self.model.limit();
+        let window = self.model.window();
+        for (first, at) in self.left.iter().enumerate() {
+            let together = self.left[first..].iter().take_while(|left| *left - at < window).count();
+            assert!(together <= limit, "{together} leave in the window from {at}");
+        }
+    }
+}
