@@ -184,7 +184,7 @@ jobs:
             target/fuzz/artifacts
             target/fuzz/*.log
 
-  # Checks weekly that campaigns still detect the known bugs.
+  # Checks weekly that the fuzzers and the campaigns still detect the known bugs.
   bugs:
     if: github.event_name == 'workflow_dispatch' || github.event.schedule == '17 2 * * 0'
     runs-on: ubuntu-latest
@@ -192,7 +192,7 @@ jobs:
     steps:
       - uses: actions/checkout@v6
       - uses: ./.github/actions/rust
-      - run: cargo sim bugs --all --gate --no-tests
+      - run: cargo sim bugs --all --gate --no-tests --fuzzers 5s
       - run: LESSOR_SIM_SEEDS=5000 cargo test --release --package lessor-etcd-sim --test simulation recovery_rules
       - run: sudo apt-get update && sudo apt-get install --yes protobuf-compiler
       - run: >-

@@ -17,6 +17,7 @@ use crate::campaign::bank::{Baseline, Bug, Figures};
 
 mod args;
 mod bank;
+mod fuzzers;
 mod measure;
 mod program;
 mod run;
@@ -97,6 +98,7 @@ fn judge(
         ));
     }
     match baseline.map(|baseline| baseline.bugs.get(&bug.name)) {
+        Some(Some(_)) if fuzzers::have_found(figures) => Ok(()),
         Some(Some(before)) => figures.is_no_worse_than(before),
         Some(None) => Err(format!("{BASELINE} has no figures for it; store them with --bless")),
         None if figures.is_found() => Ok(()),
@@ -157,8 +159,12 @@ fn table(bugs: &[Bug], measured: &Measured) -> String {
         count(all, "bug", "bugs"),
         found - campaign
     );
+    if let fuzzed @ 1.. = these(&fuzzers::have_found) {
+        let _ = writeln!(text, "the fuzzers find {fuzzed}");
+    }
     let on_one_leg = |bug: &&Bug| {
-        let tests = measured.get(&bug.name).and_then(|figures| figures.tests.as_ref());
+        let figures = measured.get(&bug.name).filter(|it| !fuzzers::have_found(it));
+        let tests = figures.and_then(|figures| figures.tests.as_ref());
         tests.is_some_and(|tests| tests.values().sum::<u64>() == 1)
     };
     let names: Vec<_> = bugs.iter().filter(on_one_leg).map(|bug| &*bug.name).collect();

@@ -21,6 +21,9 @@ pub(crate) struct BugsArgs {
     /// Starts no new seed once a bug has taken this CPU time, such as 60s
     #[arg(long, value_name = "TIME", value_parser = time)]
     pub(super) time: Option<Duration>,
+    /// First gives the fuzzers of the changed crate this time, such as 5s. With --gate, a bug that they find passes
+    #[arg(long, value_name = "TIME", value_parser = time, conflicts_with = "package")]
+    pub(super) fuzzers: Option<Duration>,
     /// Which simulations run: campaign, server or recovery, separated by commas. They take turns, and the first gets
     /// four times the CPU time of another [default: the one in the bank's bank.json, or campaign]
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
@@ -79,7 +82,7 @@ Examples:
   cargo sim bugs 07 24 --seeds 500                     two of them, by their numbers
   cargo sim bugs --list                                the bugs and their baseline
   cargo sim bugs --check                               does each patch still apply?
-  cargo sim bugs --all --gate --no-tests               do campaigns still find the same bugs?
+  cargo sim bugs --all --gate --no-tests --fuzzers 5s  are the same bugs still found?
   cargo sim bugs --mutants 40 --seeds 300 --no-tests   what does a campaign alone find, of 40 mutants?
   cargo sim bugs --folder scenarios/bugs/etcd          the etcd host's bugs, under the server's model
   cargo sim bugs --shard 1/4                           a quarter of the bugs

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::args::{BugsArgs, OURS};
 use super::bank::Bank;
+use super::fuzzers;
 use super::program::{LogFile, within};
 use super::schemata::SWITCH;
 use super::search::{Found, Programs, Search};
@@ -17,8 +18,8 @@ use crate::scenario::Script;
 
 /// Runs one bank's simulations and tests in the workspace copy.
 pub(super) struct Runner<'a> {
-    workspace: &'a Workspace,
-    args: &'a BugsArgs,
+    pub(super) workspace: &'a Workspace,
+    pub(super) args: &'a BugsArgs,
     bank: &'a Bank,
     /// The trace hash of each seed in the control run.
     without: BTreeMap<u64, String>,
@@ -64,6 +65,9 @@ impl<'a> Runner<'a> {
     /// Runs the simulations, and the tests that the selected bugs may need, with no bug active.
     pub(super) fn control(&mut self, programs: &Programs) -> Result<Figures, String> {
         let kept = self.results("control")?;
+        if self.fuzzer_fails(&kept, &self.bank.bugs)? {
+            return Err(format!("a fuzzer fails; see {}", kept.display()));
+        }
         let Found { mut figures, hashes, .. } = self.search(&kept, None).run(programs, None)?;
         self.without = hashes;
         if self.runs_tests(&figures) {
@@ -87,6 +91,11 @@ impl<'a> Runner<'a> {
     ) -> Result<Figures, String> {
         self.switch = Some(number);
         let kept = self.results(&bug.name)?;
+        let is_fuzzed = self.fuzzer_fails(&kept, std::slice::from_ref(bug))?;
+        let fuzzed = is_fuzzed.then(|| (fuzzers::KIND.to_owned(), 1));
+        if is_fuzzed && self.args.gate {
+            return Ok(Figures { tests: Some(fuzzed.into_iter().collect()), ..Figures::default() });
+        }
         let budget = self.args.shrink;
         let Found { mut figures, shortest, .. } =
             self.search(&kept, Some(bug)).run(programs, before)?;
@@ -107,6 +116,9 @@ impl<'a> Runner<'a> {
         }
         if self.runs_tests(&figures) {
             figures.tests = Some(self.test(&kept, std::slice::from_ref(bug))?);
+        }
+        if let Some((kind, count)) = fuzzed {
+            figures.tests.get_or_insert_default().insert(kind, count);
         }
         Ok(figures)
     }
@@ -160,7 +172,7 @@ impl<'a> Runner<'a> {
             let mut tests = self.command(&program);
             tests.args(filters.iter().flatten()).current_dir(self.workspace.tree.join(directory));
             // Shrinking one proptest case may take longer than running all tests.
-            tests.env("PROPTEST_MAX_SHRINK_ITERS", "0");
+            tests.env("PROPTEST_MAX_SHRINK_ITERS", "0").env("LESSOR_SIM_SHRINK", "0");
             let ended = within(tests, TEST_TIMEOUT, &log)?;
             let text = log.read()?;
             let names = text.lines().filter_map(|line| {
@@ -192,7 +204,9 @@ fn kind_of(test: &str) -> &'static str {
     let is_in = |module: &str| test.starts_with(module);
     if is_in("core::conformance") {
         "conformance"
-    } else if ["core::random", "member::machine", "laws"].into_iter().any(is_in) {
+    } else if test.contains("fuzzer::") {
+        fuzzers::KIND
+    } else if is_in("laws") {
         "proptest"
     } else {
         "unit"
