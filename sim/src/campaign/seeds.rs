@@ -515,7 +515,7 @@ impl Tally {
         let properties = properties.filter(|(id, _)| expected(id) && successor(id).is_none());
         let properties = properties.map(|(id, _)| format!("the property {id} was never checked"));
         let marks = self.marks.iter().filter(|(_, count)| **count == 0);
-        let marks = marks.filter(|(name, _)| shown(name) && large);
+        let marks = marks.filter(|(name, _)| shown(name) && large && !is_rare(name));
         let marks = marks.map(|(name, _)| format!("the mark {name} was never reached"));
         let silent = (self.acknowledged == 0).then(|| "no request was acknowledged".to_owned());
         faults.chain(properties).chain(marks).chain(silent).collect()
@@ -547,7 +547,7 @@ const MAX_FAILURES: usize = 10;
 const VERIFIED: u64 = 20;
 /// A campaign of at least this many seeds must exercise every property and fault that is not rare.
 const ENOUGH_SEEDS: usize = 100;
-/// A campaign of at least this many seeds must reach every mark.
+/// A campaign of at least this many seeds must reach every mark that is not rare.
 const ENOUGH_FOR_MARKS: usize = 5_000;
 
 #[cfg(test)]

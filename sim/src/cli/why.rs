@@ -209,7 +209,7 @@ failure rate rises most, if it rises by at least 25 points and to at least 50 %.
 
 Examples:
   cargo sim why 14
-  cargo sim why target/sim/failures/S9d/seed-14/scenario.toml
+  cargo sim why target/sim/failures/S9b/seed-14/scenario.toml
   cargo sim why 14 --html why.html                     the curve above the lanes of the run
   cargo sim why 14 --json - | jq .decided
 

@@ -16,30 +16,38 @@ const SAFETY: Property = Property::SPEC;
 const LIVENESS: Property = Property::L12;
 
 /// Retired properties, each with the property that covers it. Their IDs stay reserved.
-pub(crate) const RETIRED: [(&str, &str); 18] = [
+pub(crate) const RETIRED: [(&str, &str); 23] = [
     ("S1b", "SPEC"),
     ("S3b", "SPEC"),
     ("S4c", "SPEC"),
     ("S5a", "SPEC"),
     ("S6a", "SPEC"),
     ("S8", "SPEC"),
+    ("S9c", "SPEC"),
+    ("S9d", "SPEC and L6"),
     ("S9f", "S23"),
     ("S13", "SPEC"),
     ("S16", "SPEC"),
     ("S17", "S14 and S40"),
     ("S17a", "S41"),
+    ("S18a", "S1 and S18"),
     ("S24", "a unit test"),
+    ("S32", "SPEC"),
     ("S35", "S25 and L17"),
     ("L4", "SPEC"),
     ("L4a", "SPEC"),
+    ("L5", "SPEC"),
     ("L8", "SPEC"),
     ("L9", "SPEC"),
     ("L20", "L14"),
 ];
 
 /// The retired properties that have no variant.
-pub(crate) const RETIRED_DEFINITIONS: [PropertyDef; 2] =
-    [PropertyDef::safety("S35", "bounded traffic"), PropertyDef::liveness("L20", "latency")];
+pub(crate) const RETIRED_DEFINITIONS: [PropertyDef; 3] = [
+    PropertyDef::safety("S32", "role change"),
+    PropertyDef::safety("S35", "bounded traffic"),
+    PropertyDef::liveness("L20", "latency"),
+];
 
 /// The property that covers a retired one.
 pub(crate) fn successor(id: &str) -> Option<&'static str> {
@@ -81,7 +89,7 @@ impl Finding {
 }
 
 impl Violation {
-    /// The identifier of the violated property, such as `S9d` or that of a custom checker.
+    /// The identifier of the violated property, such as `S9b` or that of a custom checker.
     #[must_use]
     pub fn id(&self) -> &str {
         self.open_parts().map_or(self.property.id(), |(id, ..)| id)

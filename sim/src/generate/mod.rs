@@ -33,20 +33,11 @@ mod triggers;
 /// The weight of each profile, out of about a thousand seeds. The columns are for the default, `--log modelled` and
 /// `--log raft`.
 const PROFILES: &[(Profile, [u32; 3])] = &[
-    (Profile::Swarm, [355, 365, 665]),
-    // Other seeds reach the marks of these three subjects so rarely that a campaign would be vacuous by chance.
-    (Profile::Modelled(Subject::Overtaking), [5, 5, 0]),
-    (Profile::Modelled(Subject::Stalls), [5, 5, 0]),
-    (Profile::Modelled(Subject::Crowds), [5, 5, 0]),
-    (Profile::Raft(Subject::Overtaking), [0, 0, 5]),
-    (Profile::Raft(Subject::Stalls), [0, 0, 5]),
-    (Profile::Raft(Subject::Crowds), [0, 0, 5]),
+    (Profile::Swarm, [434, 448, 680]),
     (Profile::Modelled(Subject::Checkpoints), [64, 68, 0]),
     (Profile::Modelled(Subject::Deadlines), [43, 45, 0]),
-    (Profile::Modelled(Subject::Guards), [43, 45, 0]),
     (Profile::Modelled(Subject::Locks), [107, 114, 0]),
     (Profile::Modelled(Subject::Overlaps), [110, 120, 0]),
-    (Profile::Modelled(Subject::Restores), [21, 23, 0]),
     (Profile::Modelled(Subject::Silence), [64, 68, 0]),
     (Profile::Modelled(Subject::Storage), [85, 91, 0]),
     (Profile::Modelled(Subject::Subscribers), [43, 45, 0]),

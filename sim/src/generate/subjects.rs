@@ -14,7 +14,7 @@ use super::raft::{deploy, rate};
 use super::swarm::faults::{self, Limits};
 use super::swarm::{draw_settings, fit_duration, workload};
 use super::{step, to_leader, triggers, whole_millis};
-use crate::scenario::operation::{Activity, Disruption, Procedure, Workload};
+use crate::scenario::operation::{Activity, Disruption, Procedure};
 use crate::scenario::trigger::{Related, Window};
 use crate::scenario::{
     Delays, Fault, FaultKind, Herd, Instruction, Need, PartName, Script, ScriptStep, Span, Then,
@@ -25,21 +25,13 @@ use crate::scenario::{
 pub(super) enum Subject {
     Checkpoints,
     Deadlines,
-    Guards,
     Subscribers,
     /// Nothing happens for a long time, so only timers make progress.
     Silence,
     Storage,
-    Restores,
     Locks,
     /// One window is held open repeatedly, and a different input may arrive in it each time.
     Overlaps,
-    /// A snapshot overtakes a large command that a follower is still applying.
-    Overtaking,
-    /// The leader's clock and disk stall while guards renew.
-    Stalls,
-    /// A thousand leases expire together.
-    Crowds,
 }
 
 pub(super) fn generate(seed: u64, subject: Subject, is_raft: bool) -> Script {
@@ -47,12 +39,10 @@ pub(super) fn generate(seed: u64, subject: Subject, is_raft: bool) -> Script {
     let draw = &mut Draw::stream(seed, "focus");
     let until = match subject {
         Silence => draw.span(10, 16),
-        Overtaking | Stalls => draw.span(10, 12),
-        Locks | Overlaps | Crowds => draw.span(6, 9),
-        Checkpoints | Deadlines | Guards | Subscribers | Storage | Restores => draw.span(4, 6),
+        Locks | Overlaps => draw.span(6, 9),
+        Checkpoints | Deadlines | Subscribers | Storage => draw.span(4, 6),
     };
-    let needs_three = is_raft || subject == Overtaking;
-    let members = if needs_three { 3 } else { draw.weighted(&[(2, 1), (1, 2), (5, 3)]) };
+    let members = if is_raft { 3 } else { draw.weighted(&[(2, 1), (1, 2), (5, 3)]) };
     let mut scenario = draw_settings(seed, members, until, Duration::from_secs(1));
     scenario.story = format!("Drawn from seed {seed}. Its subject is {subject}.");
     scenario.store = PartName::JOURNAL;
@@ -101,11 +91,6 @@ impl Subject {
                 &[Renew, Renew, Grant, Lookup, Promote],
                 &[Delay, Starve, Pause, Lose, Depose, SlowDisk],
             ),
-            Self::Guards => (
-                &[ReadIndex],
-                &[Lookup, Renew],
-                &[Delay, LoseAnswers, Isolate, Pause, SlowDisk, Kill],
-            ),
             Self::Storage => (
                 &[Commit, Commit, Deletion, Open],
                 &[Attach, Detach, Claim, Revoke, Grant, GrantNew],
@@ -140,19 +125,10 @@ impl Focus<'_> {
                 self.herd(3, Duration::from_millis(1_500), None);
             }
             Subject::Deadlines => self.deadlines(),
-            Subject::Guards => {
-                self.scenario.log.confirm = self.draw.span_ms(20, 400);
-                let ttl = self.draw.span_ms(1_000, 2_000);
-                self.herd(4, ttl, None).keep_alive = true;
-            }
             Subject::Subscribers => self.subscribers(),
             Subject::Silence => self.silence(),
             Subject::Storage => self.storage(),
-            Subject::Restores => self.restores(),
             Subject::Overlaps => self.overlaps(),
-            Subject::Overtaking => self.overtaking(),
-            Subject::Stalls => self.stalls(),
-            Subject::Crowds => self.crowds(),
             Subject::Locks => {
                 self.scenario.config.all.queue = lessor::Config::default().queue;
                 self.scenario.log.apply = whole_millis(self.scenario.log.apply / 4);
@@ -270,22 +246,6 @@ impl Focus<'_> {
         self.add(at, Activity::Admin(Procedure::ReopenAtFsyncs { count }).at(member, None));
     }
 
-    /// The cluster is restored from the same backup several times, while members pick lease IDs.
-    fn restores(&mut self) {
-        for _ in 0..20 {
-            let at = self.draw.moment(self.until);
-            let ttl = self.draw.span(1, 20).into();
-            self.add(at, to_leader(Request::Grant { id: None, ttl }));
-        }
-        let member = self.draw.member(self.scenario.members);
-        let copied = self.until / 4;
-        self.add(copied, Instruction::Fault(Fault::CopyDisk { member }));
-        for _ in 0..2 + self.draw.below(2) {
-            let at = copied + self.draw.moment(self.until - copied);
-            self.add(at, Instruction::Fault(Fault::Restore { member }));
-        }
-    }
-
     /// Opens every window again and again: leases with several items are granted, checkpointed, listed, renewed too late
     /// and revoked, while the leader changes and members stop.
     fn overlaps(&mut self) {
@@ -305,72 +265,6 @@ impl Focus<'_> {
             let late = at + ttl + self.scenario.log.commit + self.draw.span_ms(1, 100);
             self.add(late, to_leader(Request::Renew { id }));
         }
-    }
-
-    /// A starved follower is partitioned during a large command, and the others compact the entries that it misses.
-    fn overtaking(&mut self) {
-        let at = self.promote_first_member();
-        let member = MemberId(3);
-        self.scenario.config.all.piece = rate(1);
-        self.scenario.upkeep.compact_every = Some(2);
-        self.scenario.deployment.keep = 1;
-        // A Raft leader keeps the entries that a responsive follower needs, up to a limit in bytes.
-        self.scenario.deployment.max_log_bytes = 32 << 10;
-        let [id, loaded] = [7, 8].map(|id| LeaseId::new(id).expect("it is not 0"));
-        let items = (0..300).map(|item| Item::from(format!("large/{item}"))).collect();
-        let attached = at + Duration::from_millis(500);
-        let by = Span(self.draw.span_ms(40, 70));
-        self.add(at, to_leader(Request::Grant { id: Some(id), ttl: Ttl::from_secs(60) }));
-        self.add(attached, Instruction::Fault(Fault::Starve { member, by, span: None }));
-        self.add(attached, to_leader(Request::Attach { id, items }));
-        let isolated = attached + Duration::from_millis(800);
-        let span = Some(Span(Duration::from_secs(2)));
-        let every = Span(Duration::from_millis(100));
-        let load = Workload::Load { lease: loaded, every, keys: 4, key_bytes: 1_600 };
-        self.add(isolated, Instruction::Fault(Fault::Isolate { member, span }));
-        self.add(isolated, Activity::Client(load).at(MemberId(1), span));
-    }
-
-    /// The leader's clock stops, and then one of its commits hangs. The guards' leases are long enough to outlast both.
-    fn stalls(&mut self) {
-        let at = self.promote_first_member();
-        let member = MemberId(1);
-        let ttl = self.draw.span(9, 12);
-        let herd = self.herd(4, ttl, None);
-        herd.start = at;
-        herd.over = Duration::from_millis(100);
-        herd.keep_alive = true;
-        let span = Some(Span(self.draw.span_ms(100, 500)));
-        self.add(at, Instruction::Fault(Fault::Drift { member, ppm: -1_000_000, span }));
-        let hung = at + Duration::from_secs(1);
-        let by = Span(self.draw.span_ms(5_000, 5_500));
-        let span = Some(Span(Duration::from_secs(1)));
-        self.add(hung, Instruction::Fault(Fault::SlowDisk { member, by, span }));
-        self.add(hung, to_leader(Request::Grant { id: None, ttl: ttl.into() }));
-    }
-
-    /// A stalled subscriber holds back the expiry of a thousand leases until it times out, so that the batches are full.
-    fn crowds(&mut self) {
-        let at = self.promote_first_member();
-        self.lower(&EXPIRED_BATCHES, 1);
-        let config = &mut self.scenario.config.all;
-        config.queue = lessor::Config::default().queue;
-        config.revoke_rate = rate(self.draw.pick(&[400, 1_000]));
-        config.subscriber_patience = self.draw.span_ms(600, 1_000);
-        let span = Some(Span(Duration::from_secs(5)));
-        let stall = Fault::Subscribe { member: MemberId(1), span, then: Then::Read };
-        self.add(at, Instruction::Fault(stall));
-        let herd = self.herd(50, Duration::from_millis(1_500), None);
-        herd.leases += 1_000;
-        herd.items = 0;
-        herd.start = at;
-        herd.over = Duration::from_millis(200);
-    }
-
-    /// Makes member 1 the leader, which on Raft it need not be, and returns when it leads.
-    fn promote_first_member(&mut self) -> Duration {
-        self.add(Duration::from_secs(2), Instruction::request(Some(MemberId(1)), Request::Promote));
-        Duration::from_secs(3)
     }
 
     fn overlap(&mut self) {

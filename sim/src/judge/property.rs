@@ -95,8 +95,7 @@ impl Property {
             Self::S19 => &[Expiry, Backpressure],
             Self::S1d | Self::S9e => &[Request],
             Self::S9 | Self::L6 | Self::L12 => &[Response],
-            Self::S9d => &[Response, Timer],
-            Self::S12 | Self::L1 | Self::L5 => &[Timer],
+            Self::S12 | Self::L1 => &[Timer],
             _ => &[],
         }
     }

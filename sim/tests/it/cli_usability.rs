@@ -341,8 +341,8 @@ fn failure_ends_with_commands_and_verdict() {
 #[test]
 fn counters_and_notes_need_verbose() {
     for (arguments, detail) in [
-        (&["run", CLEAN][..], "S9d"),
-        (&["fuzz", "--seeds", "1"], "S9d"),
+        (&["run", CLEAN][..], "S9b"),
+        (&["fuzz", "--seeds", "1"], "S9b"),
         (&["replay", &seed_with_miss()], "may_miss"),
     ] {
         let plain = sim(arguments).1;

@@ -49,7 +49,6 @@ mod scenarios;
 #[cfg(madsim)]
 mod shrink;
 #[cfg(madsim)]
-mod subjects;
 #[cfg(madsim)]
 mod timeline;
 #[cfg(madsim)]

@@ -14,7 +14,7 @@ use lessor::{LeaseId, Request, Response, Ttl};
 use super::Finding;
 use super::checkers::Registry;
 use super::event::GuardNews;
-use super::fact::{End, Fact, Scene};
+use super::fact::{Fact, Scene};
 use super::property::Property;
 use super::violation::Judgements;
 use crate::model::State;
@@ -36,7 +36,7 @@ mod conformance;
 mod driver;
 mod expiry;
 mod history;
-mod liveness;
+pub(crate) mod obligation;
 mod recipes;
 mod replication;
 mod storage;
@@ -45,7 +45,6 @@ pub(crate) use self::client::ttl_guarantee::guaranteed_part;
 pub(crate) use self::cluster::{entry_bytes, message_bytes};
 pub(crate) use self::driver::exit::{Exit, SPURIOUS_EXIT, unrecoverable};
 pub(crate) use self::history::HISTORY_PROPERTIES;
-pub(crate) use self::liveness::obligation;
 pub(crate) use self::replication::agreement::check_barrier;
 
 /// A checker of one or more [`Property`] variants. For a new property, implement [`Checker`](super::Checker).
@@ -83,7 +82,6 @@ pub(crate) fn registry() -> Registry {
         .with(recipes::Recipe::<recipes::locks::Fairness>::new)
         .with(recipes::Recipe::<recipes::results::JustifiedResults>::new)
         .with(recipes::Recipe::<recipes::watch::WatchOrder>::new)
-        .with(driver::role_change::RoleChange::new)
         .with(cluster::status::TruthfulStatus::new)
         .with(cluster::administration::Administration::new)
         .with(client::denied_write::DeniedWrite::new)
@@ -117,7 +115,6 @@ pub(crate) fn fact_checks() -> Vec<Box<dyn FactCheck>> {
         Box::<replication::primary::Primary>::default(),
         Box::<replication::resurrection::Resurrection>::default(),
         Box::<driver::single_response::SingleResponse>::default(),
-        Box::<driver::timeout::Timeout>::default(),
         Box::<driver::admission::Admission>::default(),
         Box::<replication::stale_leader::StaleLeader>::default(),
         Box::<driver::forwarding::Forwarding>::default(),
@@ -129,7 +126,6 @@ pub(crate) fn fact_checks() -> Vec<Box<dyn FactCheck>> {
         Box::<expiry::rate_limit::RateLimit>::default(),
         Box::<replication::fencing::Fencing>::default(),
         Box::<client::linearizability::Linearizability>::default(),
-        Box::<liveness::bounded_lifetime::BoundedLifetime>::default(),
         Box::<expiry::smoothing::Smoothing>::default(),
         Box::<storage::commit_order::CommitOrder>::default(),
     ]

@@ -2,10 +2,6 @@
 //! on its own clock, and immediately when its engine ends. It times out no earlier, and reports a
 //! missing lease only after such a response. It renews a third of the TTL after a success, and no
 //! sooner than a tenth after a failure.
-//!
-//! S18a, keep-alive guarantee: until a guard reports a loss, S2 holds for its last successful
-//! renew, on its clock. After clocks have left their bound, L2 covers renews sent since the faults
-//! ended.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,8 +9,6 @@ use std::time::Duration;
 use lessor::driver::CallError;
 use lessor::{Error, Instant, LeaseId, MemberId, Request, RequestError, Response, Ticket, Ttl};
 
-use super::revokes::Revokes;
-use super::ttl_guarantee::guaranteed_part;
 use crate::judge::invariant::{Fact, FactCheck, Finding, GuardNews, Judgements, Property, Scene};
 use crate::model::clock::Clock;
 
@@ -23,9 +17,6 @@ pub(crate) struct KeepAlive {
     guards: BTreeMap<LeaseId, GuardModel>,
     /// The lease of each pending renew. Its guard may since have moved to another member, which reuses the ticket.
     renews: BTreeMap<(MemberId, Ticket), LeaseId>,
-    /// When the faults ended.
-    healed: Option<Duration>,
-    revokes: Revokes,
     /// Renews in flight from other clients.
     others: BTreeMap<(LeaseId, MemberId), u64>,
 }
@@ -34,7 +25,6 @@ pub(crate) struct KeepAlive {
 struct GuardModel {
     of: MemberId,
     clock: Clock,
-    in_bound: bool,
     is_established: bool,
     /// The guard's last clock reading, unless it has sent a renew since.
     last_read: Option<Instant>,
@@ -57,10 +47,7 @@ struct GuardModel {
 }
 
 impl FactCheck for KeepAlive {
-    wants!(
-        Agreed Answered Asked BroughtBack Came Decided Ended Forgot Gone Guard Left Opened
-        Scheduled Sent Stands Told
-    );
+    wants!(BroughtBack Came Decided Ended Forgot Gone Guard Left Opened Scheduled Sent Told);
 
     fn observe(
         &mut self,
@@ -68,10 +55,6 @@ impl FactCheck for KeepAlive {
         fact: &Fact<'_>,
         checks: &mut Judgements,
     ) -> Result<(), Finding> {
-        if scene.healed.is_some() {
-            self.healed.get_or_insert(scene.now);
-        }
-        self.revokes.note(fact);
         match fact {
             Fact::Guard { lease, news } => return self.handle_guard(scene, *lease, *news, checks),
             Fact::Sent { call, request: Request::Renew { id } } => {
@@ -135,11 +118,6 @@ impl FactCheck for KeepAlive {
             Fact::Forgot { ticket } => {
                 self.renews.remove(&(scene.member, *ticket));
             }
-            Fact::Agreed { applied, .. } => {
-                if let Some((id, _)) = &applied.revoked {
-                    return self.check_end(scene, *id, checks);
-                }
-            }
             Fact::Gone => {
                 self.renews.retain(|(member, _), _| *member != scene.member);
                 for guard in self.guards.values_mut().filter(|guard| guard.of == scene.member) {
@@ -172,20 +150,12 @@ impl KeepAlive {
         checks: &mut Judgements,
     ) -> Result<(), Finding> {
         match news {
-            GuardNews::Wanted { of, clock, in_bound } => {
-                self.guards.insert(id, GuardModel::new(of, clock, in_bound));
+            GuardNews::Wanted { of, clock, .. } => {
+                self.guards.insert(id, GuardModel::new(of, clock));
             }
             GuardNews::Looks => {
                 if let Some(guard) = self.guards.get_mut(&id) {
                     guard.handle_clock_read(id, guard.clock.read(scene.now))?;
-                }
-                if !scene.state.leases.contains_key(&id) {
-                    return self.check_end(scene, id, checks);
-                }
-                if let Some((property, left)) = self.guarantee(scene, id)
-                    && !left.is_zero()
-                {
-                    return checks.pass(&[property]);
                 }
             }
             GuardNews::Lives { .. } => {
@@ -205,44 +175,13 @@ impl KeepAlive {
         }
         Ok(())
     }
-
-    /// Checks that the lease was allowed to end.
-    fn check_end(
-        &self,
-        scene: &Scene<'_>,
-        id: LeaseId,
-        checks: &mut Judgements,
-    ) -> Result<(), Finding> {
-        let Some((property, left)) = self.guarantee(scene, id) else { return Ok(()) };
-        if !left.is_zero() && !self.revokes.has(id) {
-            let what =
-                format!("expected guarded lease {id} to last another {left:?}, but it is gone");
-            return Err(Finding::new(property, what).about(id));
-        }
-        checks.pass(&[property])
-    }
-
-    /// The property that covers the guard, if any, and the time that it still guarantees.
-    fn guarantee(&self, scene: &Scene<'_>, id: LeaseId) -> Option<(Property, Duration)> {
-        let guard = self.guards.get(&id).filter(|guard| guard.in_bound && guard.is_established)?;
-        let (sent, ttl, _) = guard.last_success?;
-        let is_healed = self.healed.is_some_and(|healed| guard.clock.read(healed) <= sent);
-        let property = match (scene.clocks_hold, is_healed) {
-            (true, _) => Property::S18a,
-            (false, true) => Property::L2,
-            (false, false) => return None,
-        };
-        let until = sent.saturating_add(guaranteed_part(ttl.as_duration(), scene.bound_ppm));
-        Some((property, until.saturating_since(guard.clock.read(scene.now))))
-    }
 }
 
 impl GuardModel {
-    fn new(of: MemberId, clock: Clock, in_bound: bool) -> Self {
+    fn new(of: MemberId, clock: Clock) -> Self {
         Self {
             of,
             clock,
-            in_bound,
             is_established: false,
             last_read: None,
             last_sent: None,
@@ -372,7 +311,7 @@ mod tests {
 
     use super::*;
     use crate::judge::invariant::harness::{
-        Checked, History, granted, lease, millis, renew, renewed, revoked,
+        Checked, History, granted, lease, millis, renew, renewed,
     };
 
     const UNKNOWN: CallError = CallError::Request(RequestError::Unknown);
@@ -401,10 +340,7 @@ mod tests {
     /// The guard of a 10 s lease, whose renew was sent at 5 s and acknowledged at 6 s. Its clock is
     /// an hour ahead.
     fn guarded() -> History<KeepAlive> {
-        guarded_after(History::default())
-    }
-
-    fn guarded_after(mut history: History<KeepAlive>) -> History<KeepAlive> {
+        let mut history = History::<KeepAlive>::default();
         history.log(1, granted(7, 10_000));
         let clock = Clock::new(Duration::from_secs(3_600), 0);
         let wanted = GuardNews::Wanted { of: MemberId(1), clock, in_bound: true };
@@ -431,7 +367,7 @@ mod tests {
 
     #[test]
     fn canary_guard_never_reports_loss() {
-        let end = crate::judge::invariant::End::default();
+        let end = crate::judge::fact::End::default();
         for (at, verdict) in [(14_999, None), (15_002, Some(Property::S18))] {
             let mut history = guarded();
             history.at(at);
@@ -475,7 +411,7 @@ mod tests {
         assert_eq!(lost(&mut guarded(), 9_000, &NOT_FOUND), Err(Property::S18));
         let mut history = guarded();
         history.at(8_334);
-        assert_eq!(guard_event(&mut history, GuardNews::Looks), Ok(Checked::Holds));
+        assert_eq!(guard_event(&mut history, GuardNews::Looks), Ok(Checked::Skipped));
         history.holds(Fact::Came { ticket: Ticket(2), request: &renew(7) });
         let answer = Err(RequestError::Refused(Error::LeaseNotFound));
         history.holds(Fact::Decided { ticket: Ticket(2), answer: &answer });
@@ -504,17 +440,17 @@ mod tests {
         for (at, verdict) in [(8_333, Err(Property::S18)), (8_334, Ok(()))] {
             let mut history = guarded();
             history.at(at);
-            assert_eq!(guard_event(&mut history, GuardNews::Looks), Ok(Checked::Holds));
+            assert_eq!(guard_event(&mut history, GuardNews::Looks), Ok(Checked::Skipped));
             let came = Fact::Came { ticket: Ticket(2), request: &renew(7) };
             assert_eq!(history.check(came).map(drop).map_err(|broken| broken.property), verdict);
         }
         for (at, verdict) in [(9_333, Err(Property::S18)), (9_334, Ok(()))] {
             let mut history = guarded();
             history.at(8_334);
-            assert_eq!(guard_event(&mut history, GuardNews::Looks), Ok(Checked::Holds));
+            assert_eq!(guard_event(&mut history, GuardNews::Looks), Ok(Checked::Skipped));
             history.holds(Fact::Came { ticket: Ticket(2), request: &renew(7) });
             history.at(at);
-            assert_eq!(guard_event(&mut history, GuardNews::Looks), Ok(Checked::Holds));
+            assert_eq!(guard_event(&mut history, GuardNews::Looks), Ok(Checked::Skipped));
             let came = Fact::Came { ticket: Ticket(3), request: &renew(7) };
             assert_eq!(history.check(came).map(drop).map_err(|broken| broken.property), verdict);
         }
@@ -528,75 +464,11 @@ mod tests {
     fn foreign_renew_is_ignored() {
         let mut history = guarded();
         history.at(6_000);
-        assert_eq!(guard_event(&mut history, GuardNews::Looks), Ok(Checked::Holds));
+        assert_eq!(guard_event(&mut history, GuardNews::Looks), Ok(Checked::Skipped));
         history.holds(Fact::Sent { call: 5, request: &renew(7) });
         history.holds(Fact::Came { ticket: Ticket(2), request: &renew(7) });
         let came = Fact::Came { ticket: Ticket(3), request: &renew(7) };
         assert_eq!(history.check(came).map_err(|broken| broken.property), Err(Property::S18));
-    }
-
-    #[test]
-    fn canary_guarded_lease_ends_early() {
-        for (at, verdict) in [(14_999, Err(Property::S18a)), (15_000, Ok(Checked::Holds))] {
-            let mut history = guarded();
-            history.at(at);
-            assert_eq!(history.try_log(2, revoked(7)).map_err(|broken| broken.property), verdict);
-        }
-    }
-
-    #[test]
-    fn canary_guarded_lease_lost_after_healing() {
-        for (healed, verdict) in [(5_001, Ok(Checked::Skipped)), (5_000, Err(Property::L2))] {
-            let mut history = History::<KeepAlive>::default();
-            history.log(1, granted(7, 10_000));
-            history.clocks_hold = false;
-            let clock = Clock::new(Duration::from_secs(3_600), 0);
-            let wanted = GuardNews::Wanted { of: MemberId(1), clock, in_bound: true };
-            guard_event(&mut history, wanted).expect("no violation yet");
-            let heals = |history: &mut History<KeepAlive>| {
-                history.at(healed);
-                history.healed = Some(Duration::from_millis(healed));
-                history.holds(Fact::Resumed);
-            };
-            if healed == 5_000 {
-                heals(&mut history);
-            }
-            renews(&mut history, Ticket(1), 5_000, 6_000);
-            if healed > 5_000 {
-                heals(&mut history);
-            }
-            guard_event(&mut history, GuardNews::Lives { call: 1 }).expect("no violation yet");
-            history.at(14_999);
-            assert_eq!(history.try_log(2, revoked(7)).map_err(|broken| broken.property), verdict);
-        }
-    }
-
-    #[test]
-    fn canary_guard_outlives_lease() {
-        let mut history = guarded();
-        history.at(8_333);
-        assert_eq!(guard_event(&mut history, GuardNews::Looks), Ok(Checked::Holds));
-        history.state().leases.clear();
-        assert_eq!(guard_event(&mut history, GuardNews::Looks), Err(Property::S18a));
-    }
-
-    #[test]
-    fn revoke_or_drop_ends_guarantee() {
-        let mut history = guarded();
-        history.holds(Fact::Asked { request: &Request::Revoke { id: lease(7) } });
-        assert_eq!(history.try_log(2, revoked(7)), Ok(Checked::Holds));
-        let mut history = guarded();
-        assert_eq!(guard_event(&mut history, GuardNews::Dropped), Ok(Checked::Skipped));
-        assert_eq!(history.try_log(2, revoked(7)), Ok(Checked::Skipped));
-    }
-
-    /// The revoke was queued until after the grant and a renew.
-    #[test]
-    fn queued_revoke_ends_guarantee() {
-        let mut history = History::<KeepAlive>::default();
-        history.holds(Fact::Asked { request: &Request::Revoke { id: lease(7) } });
-        let mut history = guarded_after(history);
-        assert_eq!(history.try_log(2, revoked(7)), Ok(Checked::Holds));
     }
 
     #[test]
@@ -614,7 +486,7 @@ mod tests {
         for (at, verdict) in [(18_334, Ok(Checked::Holds)), (18_400, Err(Property::S18))] {
             let mut history = guarded();
             history.at(8_334);
-            assert_eq!(guard_event(&mut history, GuardNews::Looks), Ok(Checked::Holds));
+            assert_eq!(guard_event(&mut history, GuardNews::Looks), Ok(Checked::Skipped));
             history.holds(Fact::Came { ticket: Ticket(2), request: &renew(7) });
             let answer = Err(RequestError::NotPrimary { leader: Some(MemberId(2)) });
             history.holds(Fact::Decided { ticket: Ticket(2), answer: &answer });
@@ -638,8 +510,6 @@ mod tests {
         renews(&mut history, Ticket(1), 0, 0);
         assert_eq!(guard_event(&mut history, GuardNews::Lives { call: 1 }), Ok(Checked::Skipped));
         assert_eq!(clock.read(Duration::from_secs(20)), millis(10_000));
-        history.at(15_000);
-        assert_eq!(history.try_log(2, revoked(7)), Ok(Checked::Skipped));
         assert_eq!(lost(&mut history, 20_000, &UNKNOWN), Ok(Checked::Holds));
     }
 }

@@ -1,4 +1,4 @@
-//! Tracks revokes by clients, which exempt a lease from S2, S18a and L2.
+//! Tracks revokes by clients, which exempt a lease from S2 and L2.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -3,7 +3,5 @@
 pub(super) mod admission;
 pub(super) mod exit;
 pub(super) mod forwarding;
-pub(super) mod role_change;
 pub(super) mod single_response;
 pub(super) mod subscription;
-pub(super) mod timeout;

@@ -1,8 +1,5 @@
 //! S9b, no stale leader: a renew succeeds only if no later term had a leader when it arrived.
 //!
-//! S9c, no renew after expiry: a renew of an expired lease waits for the revoke, a demotion or a
-//! stop.
-//!
 //! S2a, granted TTL: a lease gets the requested TTL, or the minimum if that is longer.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,12 +16,11 @@ use crate::model::Applied;
 pub(crate) struct StaleLeader {
     elected: Vec<(Term, Duration)>,
     terms: BTreeMap<MemberId, Term>,
-    expired: BTreeMap<MemberId, BTreeSet<LeaseId>>,
     granted: BTreeSet<(LeaseId, Ttl)>,
 }
 
 impl FactCheck for StaleLeader {
-    wants!(Agreed Applied Demoted Elected Expired Leads Opened Served Vanished);
+    wants!(Agreed Applied Elected Leads Served Vanished);
 
     fn observe(
         &mut self,
@@ -39,23 +35,9 @@ impl FactCheck for StaleLeader {
             Fact::Elected { term, .. } => self.elected.push((*term, scene.now)),
             Fact::Leads { term } => {
                 self.terms.insert(scene.member, *term);
-                self.expired.remove(&scene.member);
             }
-            Fact::Demoted | Fact::Opened { .. } => {
-                self.expired.remove(&scene.member);
-            }
-            Fact::Expired { batch } => {
-                self.expired.entry(scene.member).or_default().extend(&batch.leases);
-            }
-            Fact::Applied { entry, applied } => {
-                // A standalone member decides its response before the entry counts as committed.
-                self.note_grant(entry, applied);
-                if let (Some((id, _)), Some(expired)) =
-                    (&applied.revoked, self.expired.get_mut(&scene.member))
-                {
-                    expired.remove(id);
-                }
-            }
+            // A standalone member decides its response before the entry counts as committed.
+            Fact::Applied { entry, applied } => self.note_grant(entry, applied),
             Fact::Served { request: Request::Renew { id }, came, .. } => {
                 let term = self.terms.get(&scene.member).copied().unwrap_or_default();
                 let later =
@@ -68,12 +50,7 @@ impl FactCheck for StaleLeader {
                     let compared = [*elected_at, *came].map(Subject::Event);
                     return Err(Finding::new(Property::S9b, what).about(*id).with(compared));
                 }
-                if self.expired.get(&scene.member).is_some_and(|expired| expired.contains(id)) {
-                    let what =
-                        format!("expected a renew of expired lease {id} to wait, but it succeeded");
-                    return Err(Finding::new(Property::S9c, what).about(*id));
-                }
-                return checks.pass(&[Property::S9b, Property::S9c]);
+                return checks.pass(&[Property::S9b]);
             }
             Fact::Served {
                 request: Request::Grant { ttl: requested, .. },
@@ -126,7 +103,7 @@ mod tests {
 
     use super::*;
     use crate::judge::invariant::harness::{
-        Checked, History, batch, granted, lease, millis, renew, renewed, revoked,
+        Checked, History, granted, lease, millis, renew, renewed, revoked,
     };
 
     fn served(history: &mut History<StaleLeader>, came: u64) -> Result<Checked, Property> {
@@ -153,17 +130,6 @@ mod tests {
         history.holds(Fact::Elected { term: Term(2), leader: MemberId(2) });
         assert_eq!(served(&mut history, 4_000), Ok(Checked::Holds));
         assert_eq!(served(&mut history, 5_001), Err(Property::S9b));
-    }
-
-    #[test]
-    fn canary_renew_of_expired_lease() {
-        let mut history = leader();
-        let batch = batch(&[7]);
-        history.holds(Fact::Expired { batch: &batch });
-        assert_eq!(served(&mut history, 1), Err(Property::S9c));
-        history.log(2, revoked(7));
-        history.log(3, granted(7, 10_000));
-        assert_eq!(served(&mut history, 1), Ok(Checked::Holds));
     }
 
     fn acknowledged(

@@ -1,4 +1,0 @@
-//! Progress, mostly after faults end.
-
-pub(super) mod bounded_lifetime;
-pub(crate) mod obligation;
