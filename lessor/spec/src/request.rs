@@ -147,8 +147,14 @@ impl Specification {
 
     /// Serves all tasks that are ready, except reads that would observe a partially applied command.
     pub(crate) fn serve(&mut self) {
+        let revokes = |task: &Task| matches!(task.work, Work::Revoke(_));
         // Expired leases go first.
-        while let Some(position) = self.next_ready(true).or_else(|| self.next_ready(false)) {
+        while let Some(position) = self
+            .tasks
+            .iter()
+            .position(|task| revokes(task) && self.is_ready(task))
+            .or_else(|| self.tasks.iter().position(|task| self.is_ready(task)))
+        {
             let mut task = self.tasks.remove(position);
             match task.work.clone() {
                 Work::Revoke(leases) => {
@@ -205,17 +211,6 @@ impl Specification {
         if self.sorts {
             self.unsorted = self.unsorted.saturating_sub(self.chunk_size());
         }
-    }
-
-    /// The position of the next revoke or request to serve. A later ReadIndex may return a lower index than an earlier
-    /// one. Revokes keep their order even then, and so do requests unless entries are being applied.
-    fn next_ready(&self, of_revokes: bool) -> Option<usize> {
-        let keeps_order = of_revokes || self.unapplied.is_empty();
-        let waits = |task: &Task| matches!(task.stage, Stage::Log { committed } if committed > self.applied);
-        let tasks = self.tasks.iter().enumerate();
-        let tasks = tasks.filter(|(_, task)| matches!(task.work, Work::Revoke(_)) == of_revokes);
-        let mut reachable = tasks.take_while(|(_, task)| !(keeps_order && waits(task)));
-        reachable.find(|(_, task)| self.is_ready(task)).map(|(position, _)| position)
     }
 
     fn is_ready(&self, task: &Task) -> bool {

@@ -362,9 +362,15 @@ impl Specification {
         let Some(LogIndex(committed)) = committed else { return self.step_down() };
         self.read_indexes.answered = number;
         self.read_indexes.lost &= number < asked;
+        // A later ReadIndex may return a lower index. Requests keep their order even then, and so do revokes, but
+        // neither waits for the other.
+        let mut highest = [committed; 2];
         for task in &mut self.tasks {
-            if matches!(task.stage, Stage::ReadIndex { after } if after < number) {
-                task.stage = Stage::Log { committed };
+            let highest = &mut highest[usize::from(matches!(task.work, Work::Revoke(_)))];
+            if let Stage::Log { committed } = task.stage {
+                *highest = committed.max(*highest);
+            } else if matches!(task.stage, Stage::ReadIndex { after } if after < number) {
+                task.stage = Stage::Log { committed: *highest };
             }
         }
     }

@@ -158,16 +158,17 @@ impl ReadIndex {
     }
 }
 
+/// A later confirmation may return a lower index. The queue's indexes still rise, so it is served in order.
 fn confirm<'a>(
     stages: impl Iterator<Item = &'a mut Stage>,
     confirmation: Confirmation,
-    committed: LogIndex,
+    mut committed: LogIndex,
 ) {
     for stage in stages {
         match stage {
             Stage::Confirmation(number) if *number > confirmation.0 => break,
             Stage::Confirmation(_) => *stage = Stage::Apply(committed),
-            Stage::Apply(_) => {}
+            Stage::Apply(earlier) => committed = committed.max(*earlier),
         }
     }
 }

@@ -263,7 +263,7 @@ impl Group {
     }
 }
 
-/// The first read waits for an entry. The second has a lower index, and is served once the first is cancelled.
+/// A read waits for an entry when the next ReadIndex returns a lower index, for a revoke and for another read.
 #[test]
 fn later_read_index_may_be_lower() {
     let config = Config::default().with_request_timeout(Duration::from_secs(7));
@@ -271,20 +271,24 @@ fn later_read_index_may_be_lower() {
     let mut group = harness::Group::new(&config, vec![adapter]);
     let mut step = |secs, action| group.step(Instant::from_secs(secs), 0, action).unwrap();
     let read = || Action::Request(Request::LeaseOf { item: "a".into() });
-    step(0, Action::Elect { survive: 0 });
-    step(0, Action::NotifyRole);
-    step(0, Action::Deliver { entries: 1, again: 0 });
+    let grant = || Action::Request(Request::Grant { id: None, ttl: Ttl::from_secs(8) });
+    let confirm = |late| Action::Confirm { which: 1, late, again: false };
+    let commit = || Action::Commit(Proposals::Current, 1);
+    let deliver = || Action::Deliver { entries: 9, again: 0 };
+    let timeout = || Action::Input(MemberInput::Timeout);
+    let start = [Action::Elect { survive: 0 }, Action::NotifyRole, grant(), commit(), deliver()];
+    start.into_iter().for_each(|action| drop(step(0, action)));
     (0..3).for_each(|secs| drop(step(secs, read())));
     // Each timeout presumes the ReadIndex in flight lost, and sends another.
-    step(7, Action::Input(MemberInput::Timeout));
-    step(7, read());
-    step(8, Action::Input(MemberInput::Timeout));
-    step(8, Action::Request(Request::Grant { id: None, ttl: Ttl::from_secs(9) }));
-    step(8, Action::Commit(Proposals::Current, 1));
-    step(8, Action::Confirm { which: 1, late: false, again: false });
-    assert_eq!(step(8, Action::Confirm { which: 1, late: true, again: false }), []);
-    step(8, Action::Input(MemberInput::Forget(Ticket(3))));
+    for (secs, action) in [(7, timeout()), (7, read()), (8, timeout()), (8, grant()), (8, commit())]
+    {
+        step(secs, action);
+    }
+    assert_eq!(step(8, confirm(false)), []);
+    assert!(matches!(step(8, confirm(true))[..], [Output::Propose(_)]), "the revoke does not wait");
+    step(8, Action::Input(MemberInput::Forget(Ticket(4))));
     step(8, read());
-    let outputs = step(8, Action::Confirm { which: 1, late: false, again: false });
-    assert!(matches!(outputs[..], [Output::Answer { ticket: Ticket(4), .. }]), "{outputs:?}");
+    assert_eq!(step(8, confirm(false)), [], "the read keeps the index of the cancelled one");
+    let is_answer = |it: &Output| matches!(it, Output::Answer { ticket: Ticket(5), .. });
+    assert!(step(8, deliver()).iter().any(is_answer));
 }
