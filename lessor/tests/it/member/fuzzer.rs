@@ -15,6 +15,8 @@ use super::bugs::{Adapter, Bug};
 use super::requests::{SITUATIONS, request, situation};
 
 const FUZZER: Fuzzer = Fuzzer { seeds: 2_000, steps: 200, situations: SITUATIONS };
+/// About 570 years. Nearer to the clock's end a request's deadline saturates, so it would never time out.
+const LAST_NANOS: u64 = 18_000_000_000_000_000_000;
 
 #[test]
 fn fuzzer() {
@@ -241,6 +243,7 @@ impl Group {
             97..99 => peer.clock.saturating_add(millis(4_000)),
             _ => peer.clock.saturating_sub(millis(1_000)),
         };
+        peer.clock = peer.clock.min(LAST_NANOS);
         peer.max_clock = peer.max_clock.max(peer.clock);
     }
 

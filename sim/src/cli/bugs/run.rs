@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::args::BugsArgs;
 use super::bank::Bank;
 use super::found_by;
+use super::fuzzers::have_found;
 use super::measure::{Runner, build};
 use super::schemata::Schemata;
 use super::search::Programs;
@@ -93,8 +94,9 @@ impl<'a> Run<'a> {
                 .and_then(|programs| runners[position].measure(&programs, number, bug, before))
             {
                 Ok(figures) => {
+                    let by = if have_found(&figures) { "  found by a fuzzer" } else { "" };
                     print_error(&format!(
-                        "{done}/{} {}{}: {figures}",
+                        "{done}/{} {}{}: {figures}{by}",
                         selected.len(),
                         bank.prefix,
                         bug.name

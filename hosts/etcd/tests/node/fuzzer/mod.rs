@@ -444,6 +444,7 @@ impl World {
             self.call(case, at, Rpc::Txn(Operation::RequestRange(all.clone()).into()));
         });
         self.settle(case, Self::pending).await;
+        assert!(self.calls.iter().all(|call| self.members[call.member].node.has_waiters()));
         case.say(|| "the waiters are cancelled, and the streams closed".to_owned());
         self.calls.drain(..).for_each(|call| call.task.abort());
         self.watches = [None, None];

@@ -73,6 +73,7 @@ impl WatchStream {
             if watch.start_revision == 0 {
                 watch.start_revision = revision + 1;
             }
+            assert_eq!(response.canceled, id == -1, "only a refused watch has no ID");
             let is_new = response.canceled || self.watches.insert(id, watch).is_none();
             return assert!(is_new, "two watches have the ID {id}");
         }

@@ -27,6 +27,7 @@ const FUZZER: Fuzzer = Fuzzer {
 /// How many election timeouts the group may take to recover, once the faults have ended.
 const RECOVERY_TIMEOUTS: u64 = 60;
 const MAX_MEMBERS: u64 = 5;
+const SMALLEST_LOG_BYTES: u64 = 64;
 
 #[test]
 fn fuzzer() {
@@ -97,7 +98,7 @@ impl Group {
             group: 1,
             election_ticks: case.pick(&[3, 4, 6]),
             keep: case.pick(&[0, 1, 2, 8]),
-            limits: LogLimits { log: case.pick(&[64, 4 << 10, 1 << 20]) },
+            limits: LogLimits { log: case.pick(&[SMALLEST_LOG_BYTES, 4 << 10, 1 << 20]) },
             has_addresses: case.one_in(2),
             requires_all: case.one_in(2),
         };
@@ -369,12 +370,15 @@ impl Group {
         self.world.cut_off = None;
         self.world.blocked = None;
         let first_round = self.world.proposals + 1;
+        // A follower catches up only if the writes do not outrun the log, and one entry outruns the smallest.
+        let takes_load = self.world.setup.limits.log > SMALLEST_LOG_BYTES;
         let mut pending = None;
         for _ in 0..RECOVERY_TIMEOUTS * u64::from(self.world.setup.election_ticks) {
             // A backup must finish under load, so it is polled while the next entry is in flight.
             let has_backup = self.calls.iter().any(|(_, call)| matches!(call, Call::Flush { .. }));
             for member in self.world.running() {
-                if has_backup || self.world.machines[&member].confirmed < first_round {
+                if has_backup && takes_load || self.world.machines[&member].confirmed < first_round
+                {
                     self.world.propose(member);
                 }
             }
@@ -386,6 +390,9 @@ impl Group {
             if pending.is_none() {
                 return;
             }
+        }
+        for machine in self.world.machines.values() {
+            case.say(|| format!("    {:?}, {:?}", machine.peer.status(), machine.peer.stats()));
         }
         panic!("{}, {RECOVERY_TIMEOUTS} election timeouts after the faults", pending.unwrap());
     }

@@ -1,6 +1,6 @@
 //! Real client servers in front of a model of a cluster, whose engines do nothing until they are told to.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::{FutureExt as _, StreamExt as _};
@@ -32,7 +32,6 @@ pub(super) struct Cluster {
     /// How often each request has arrived, and the response to those that were executed.
     arrivals: BTreeMap<LeaseId, u32>,
     responses: BTreeMap<LeaseId, Response>,
-    reads: BTreeSet<LeaseId>,
 }
 
 pub(super) struct Member {
@@ -94,7 +93,6 @@ impl Cluster {
             leader: 0,
             arrivals: BTreeMap::new(),
             responses: BTreeMap::new(),
-            reads: BTreeSet::new(),
         };
         (0..size).for_each(|at| cluster.notify(at));
         cluster
@@ -111,8 +109,6 @@ impl Cluster {
                             *arrivals += 1;
                             let is_write = matches!(request, Request::Attach { .. });
                             assert!(!is_write || *arrivals == 1, "write {id} has arrived twice");
-                            self.reads
-                                .extend(matches!(request, Request::Items { .. }).then_some(id));
                         }
                         member.requests.push((request, responder));
                     }
@@ -255,11 +251,6 @@ impl Cluster {
 
     pub(super) fn response(&self, id: LeaseId) -> Option<&Response> {
         self.responses.get(&id)
-    }
-
-    /// Whether executing the request would change anything.
-    pub(super) fn has_effect(&self, id: LeaseId) -> bool {
-        !self.reads.contains(&id)
     }
 }
 

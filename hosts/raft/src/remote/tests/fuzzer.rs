@@ -89,6 +89,8 @@ struct World {
 struct Call {
     id: LeaseId,
     is_write: bool,
+    /// Whether it is a write or a renew.
+    has_effect: bool,
     start: Instant,
     task: JoinHandle<(Outcome, Instant)>,
 }
@@ -235,11 +237,12 @@ impl World {
         let id = LeaseId::new(self.last_id).unwrap();
         let request = request(id);
         case.say(|| format!("    {request:?}"));
+        let has_effect = !matches!(request, Request::Items { .. });
         let client = self.client.clone();
         let task = tokio::spawn(async move {
             (client.request(request).await.map_err(Into::into), Instant::now())
         });
-        self.calls.push(Call { id, is_write, start: Instant::now(), task });
+        self.calls.push(Call { id, is_write, has_effect, start: Instant::now(), task });
     }
 
     fn watch(&mut self, is_prefix: bool) {
@@ -303,7 +306,7 @@ impl World {
             Err(RequestError::NotPrimary { .. }) => {
                 case.reach("refused", true);
                 // A read may have been served without the client learning of it.
-                self.refused.extend(self.cluster.has_effect(id).then_some(id));
+                self.refused.extend(call.has_effect.then_some(id));
             }
             Err(error) => panic!("call {id} has failed with {error:?}"),
         }
