@@ -383,7 +383,8 @@ fn assert_is_durable(bytes: &[u8], log: &Model) {
         log.hard_state.vote == message.from
     } else if message.msg_type == MessageType::MsgRequestVoteResponse {
         log.hard_state.vote == message.to
-    } else if message.msg_type == MessageType::MsgAppendResponse {
+    } else if message.msg_type == MessageType::MsgAppendResponse && message.index > 0 {
+        // A response without an index acknowledges nothing: it tells a stale leader of the new term.
         log.last() >= message.index
     } else {
         return;
