@@ -80,6 +80,21 @@ fn run(case: &mut Case<Step>, bug: Bug) {
         group.take(case, step);
     }
     group.finish(case);
+    assert_restore_picks_new_ids(case);
+}
+
+/// A restore can repeat a term, but it brings a new salt. So no ID comes again.
+fn assert_restore_picks_new_ids(case: &Case<Step>) {
+    let term = Term(1 + case.below(3));
+    let first_proposal = || {
+        let mut config = Config::default();
+        config.id_salt = Some(case.bits());
+        let mut member = lessor::Member::new(&config, &StateAt::default()).unwrap();
+        member.handle_role(Instant::ZERO, Role::Leader { term, barrier: LogIndex(0) });
+        member.request(Instant::ZERO, Ticket(1), Request::Grant { id: None, ttl: Ttl::MAX });
+        std::iter::from_fn(|| member.poll_output()).find(|it| matches!(it, Output::Propose(_)))
+    };
+    assert_ne!(first_proposal(), first_proposal(), "a restored member picks an ID again");
 }
 
 impl Group {

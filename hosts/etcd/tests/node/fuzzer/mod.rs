@@ -464,7 +464,8 @@ impl World {
     /// Serves everything until nothing is pending.
     async fn settle(&mut self, case: &Case<Step>, pending: impl Fn(&Self) -> Option<&'static str>) {
         for _ in 0..RECOVERY_ROUNDS {
-            self.observe(case, Duration::from_millis(20)).await;
+            // A call that is backing off sends its next request within this time.
+            self.observe(case, Duration::from_millis(60)).await;
             let is_idle = |it: &Member| {
                 it.requests.is_empty() && it.responses.is_empty() && it.applied() == self.log.end()
             };
