@@ -204,9 +204,7 @@ fn kind_of(test: &str) -> &'static str {
     let is_in = |module: &str| test.starts_with(module);
     if is_in("core::conformance") {
         "conformance"
-    } else if test.contains("fuzzer::") {
-        fuzzers::KIND
-    } else if is_in("laws") {
+    } else if test.contains("fuzzer::") || is_in("laws") {
         "proptest"
     } else {
         "unit"
