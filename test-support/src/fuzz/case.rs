@@ -51,6 +51,11 @@ struct Offer<A> {
     is_optional: bool,
 }
 
+/// The weight of an action that is offered only in some states.
+pub fn when(is_enabled: bool, weight: u32) -> u32 {
+    if is_enabled { weight } else { 0 }
+}
+
 impl<A> Offers<A> {
     /// Offers an action. The weight 0 means that it is not enabled. Each seed scales a variant's weights by up to 8.
     pub fn add(&mut self, weight: u32, action: A) {

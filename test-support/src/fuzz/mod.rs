@@ -17,7 +17,7 @@ use proptest::strategy::{Just, Strategy, ValueTree as _};
 use proptest::test_runner::{Config, TestCaseError, TestError, TestRunner};
 
 use self::case::Step;
-pub use self::case::{Case, Offers};
+pub use self::case::{Case, Offers, when};
 
 mod case;
 

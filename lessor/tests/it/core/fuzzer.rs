@@ -8,7 +8,7 @@ use lessor::{
     Snapshot, Ttl,
 };
 use lessor_spec::{MILLI, SECOND};
-use test_support::fuzz::{Case, Fuzzer, Offers};
+use test_support::fuzz::{Case, Fuzzer, Offers, when};
 
 use super::bugs::{Bug, THE_MODEL};
 use super::harness::{Harness, IDS, ITEMS};
@@ -97,7 +97,6 @@ fn run(case: &mut Case<Step>, bug: Bug, uses_model: bool) {
 }
 
 fn offer(harness: &Harness, offers: &mut Offers<Step>) {
-    let when = |is_enabled: bool, weight: u32| if is_enabled { weight } else { 0 };
     let may_apply = harness.applying.is_none();
     offers.add(when(may_apply, 25), Step::Apply);
     offers.add(when(!may_apply, 25), Step::ResumeApply);

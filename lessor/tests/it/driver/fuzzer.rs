@@ -7,7 +7,7 @@ use std::task::{Context, Poll, Waker};
 use lessor::driver::{Bridge, BridgeLog, Log as _, LogCall, LogEvent};
 use lessor::testing::LogChecker;
 use lessor::{Command, Confirmation, Entry, LogIndex, MemberId, Proposal, Role, StateAt, Term};
-use test_support::fuzz::{Case, Fuzzer, Offers};
+use test_support::fuzz::{Case, Fuzzer, Offers, when};
 use tokio::sync::mpsc::UnboundedReceiver;
 
 const OWN: MemberId = MemberId(1);
@@ -93,7 +93,6 @@ impl Default for Process {
 
 impl World {
     fn offer(&self, offers: &mut Offers<Step>) {
-        let when = |is_enabled: bool, weight: u32| if is_enabled { weight } else { 0 };
         let process = &self.process;
         let is_behind = process.reported < self.end().0;
         let is_leader = self.checker.leads(OWN).is_some();

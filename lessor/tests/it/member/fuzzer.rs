@@ -9,7 +9,7 @@ use lessor::{
 };
 use lessor_spec::harness::{self, Action, Proposals};
 use lessor_spec::{Clause, nanos, words};
-use test_support::fuzz::{Case, Fuzzer, Offers};
+use test_support::fuzz::{Case, Fuzzer, Offers, when};
 
 use super::bugs::{Adapter, Bug};
 use super::requests::{SITUATIONS, request, situation};
@@ -126,7 +126,6 @@ impl Group {
 
     fn offer(&self, offers: &mut Offers<Step>) {
         let log = &self.harness.log;
-        let when = |is_enabled: bool, weight: u32| if is_enabled { weight } else { 0 };
         for (at, node) in self.harness.nodes.iter().enumerate() {
             let member = node.member();
             offers.add(when(node.committing.is_some(), 40), Step::Fsync(at));

@@ -12,7 +12,7 @@ use lessor_etcd::proto::etcdserverpb::{
     HashKvRequest, RangeRequest, WatchCancelRequest, WatchProgressRequest,
 };
 use lessor_etcd::{Error, KeyStore, Replica, Settings, knobs};
-use test_support::fuzz::{Case, Fuzzer, Offers};
+use test_support::fuzz::{Case, Fuzzer, Offers, when};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
@@ -160,7 +160,6 @@ impl World {
     }
 
     fn offer(&self, offers: &mut Offers<Step>) {
-        let when = |is_enabled: bool, weight: u32| if is_enabled { weight } else { 0 };
         let may_call = self.calls.len() < 6;
         offers.optional(when(!self.calls.is_empty(), 8), Step::Cancel);
         offers.optional(2, Step::Expire);

@@ -2,7 +2,7 @@
 //! rules of the [`World`], no member stops by mistake, and once the faults end every caller gets its answer.
 
 use lessor::{Command, Item, LeaseId, LogIndex, MemberId};
-use test_support::fuzz::{Case, Fuzzer, Offers};
+use test_support::fuzz::{Case, Fuzzer, Offers, when};
 
 use super::world::{FOUNDERS, Packet, Setup, Work, World};
 use crate::codec;
@@ -116,7 +116,6 @@ impl Group {
 
     fn offer(&self, offers: &mut Offers<Step>) {
         let world = &self.world;
-        let when = |is_enabled: bool, weight: u32| if is_enabled { weight } else { 0 };
         offers.optional(12, Step::Settle);
         for (&at, machine) in &world.machines {
             if world.ended.contains_key(&at) {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use lessor::driver::{Handle, WatchEvent};
 use lessor::{Item, LeaseId, LogIndex, Request, RequestError};
-use test_support::fuzz::{Case, Fuzzer, Offers};
+use test_support::fuzz::{Case, Fuzzer, Offers, when};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
@@ -135,7 +135,6 @@ impl World {
     }
 
     fn offer(&self, offers: &mut Offers<Step>) {
-        let when = |is_enabled: bool, weight: u32| if is_enabled { weight } else { 0 };
         offers.add(when(self.calls.len() < 6, 15), Step::Read);
         offers.add(15, Step::Wait);
         offers.optional(when(self.calls.len() < 6, 15), Step::Write);

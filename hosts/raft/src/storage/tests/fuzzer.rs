@@ -12,7 +12,7 @@ use lessor::backend::{Backend, RedbBackend};
 use lessor::driver::{LogError, LogEvent};
 use lessor::{Checkpoint, Command, LeaseId, LogIndex, Proposal, StateAt, Term, Ttl};
 use raft::eraftpb::{Entry, HardState, SnapshotMetadata};
-use test_support::fuzz::{Case, Fuzzer, Offers};
+use test_support::fuzz::{Case, Fuzzer, Offers, when};
 
 use super::files::{Files, JOURNAL, STORE};
 use super::{first_batch, open_log};
@@ -135,7 +135,6 @@ impl Machine {
     }
 
     fn offer(&self, offers: &mut Offers<Step>) {
-        let when = |is_enabled: bool, weight: u32| if is_enabled { weight } else { 0 };
         if self.has_left {
             return;
         }

@@ -93,7 +93,7 @@ impl Client {
     }
 
     pub(crate) fn one_in(&self, bound: i64) -> bool {
-        self.below(bound) == 0
+        Source::one_in(self, bound)
     }
 
     pub(crate) fn pick<T: Clone>(&self, choices: &[T]) -> T {
