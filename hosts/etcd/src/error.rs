@@ -70,6 +70,8 @@ pub enum Error {
     NoneElected,
     #[error("\"leader\" field must be provided")]
     MissingLeaderKey,
+    #[error("etcdserver: this member does not vote yet")]
+    Learner,
 }
 
 impl Error {
@@ -94,7 +96,7 @@ impl Error {
             Self::NoSpace | Self::TooExpensive | Self::TooManyRequests => 8,
             Self::LeaseExists => 9,
             Self::Compacted | Self::FutureRevision | Self::TtlTooLarge => 11,
-            Self::NoLeader | Self::Timeout | Self::Lagging | Self::Stopped => 14,
+            Self::NoLeader | Self::Timeout | Self::Lagging | Self::Stopped | Self::Learner => 14,
         }
     }
 

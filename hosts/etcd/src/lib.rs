@@ -30,6 +30,7 @@
 //! # Ok(()) }
 //! ```
 
+mod claims;
 mod error;
 mod key_space;
 #[doc(hidden)]
@@ -44,5 +45,7 @@ mod watches;
 pub use self::error::Error;
 #[doc(hidden)]
 pub use self::limits::NodeLimits;
+#[doc(hidden)]
+pub use self::node::is_upkeep;
 pub use self::node::{Node, Settings, Usage};
 pub use self::store::{KeyStore, Replica, with_tables};

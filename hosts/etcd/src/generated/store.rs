@@ -2,6 +2,10 @@
 /// The payload of a host command.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Command {
+    /// The random ID of the Lock or Campaign call whose transaction puts its key, and 0 for any other command. It does not
+    /// affect the state. Releases up to 0.1.4 neither write nor read it.
+    #[prost(uint64, optional, tag = "13")]
+    pub claimant: ::core::option::Option<u64>,
     /// Marks a compaction that no client has asked for. Format 1 ignores it.
     #[prost(bool, tag = "14")]
     pub automatic: bool,

@@ -263,7 +263,7 @@ fn only_small_commands_that_compact_nothing_are_cheap() {
         let command = crate::proto::store::Command {
             kind: Some(Kind::Txn(request.into())),
             quota,
-            automatic: false,
+            ..Default::default()
         };
         let command =
             lessor::HostCommand { payload: command.encode_to_vec(), ..Default::default() };

@@ -18,7 +18,7 @@ use crate::proto::v3electionpb::{
 impl Node {
     /// Waits until the caller is elected. Dropping the future withdraws the candidacy.
     pub async fn campaign(&self, request: CampaignRequest) -> Result<CampaignResponse, Error> {
-        let held = self.acquire(&request.name, request.lease, request.value).await?;
+        let held = self.acquire(&request.name, request.lease, Some(request.value)).await?;
         let leader =
             LeaderKey { name: request.name, key: held.key, rev: held.created, lease: held.lease };
         Ok(CampaignResponse { header: self.header_at(held.confirmed_at), leader: Some(leader) })

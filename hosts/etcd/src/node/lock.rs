@@ -5,26 +5,21 @@ use std::sync::atomic::Ordering;
 
 use tokio::sync::oneshot;
 
-use super::{BACKOFF, Node};
+use super::Node;
+use super::waiter::Waiter;
 use crate::Error;
 use crate::key_space::{Key, KeyRange, Version, View};
 use crate::proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
-use crate::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
-use crate::proto::etcdserverpb::request_op::Request;
-use crate::proto::etcdserverpb::response_op::Response;
-use crate::proto::etcdserverpb::{
-    Compare, DeleteRangeRequest, LeaseGrantRequest, PutRequest, RangeRequest, TxnRequest,
-};
-use crate::proto::store::command::Kind;
+use crate::proto::etcdserverpb::{Compare, DeleteRangeRequest, LeaseGrantRequest, PutRequest};
 use crate::proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 
 impl Node {
     /// Waits for a lock. Dropping the future removes the caller from the queue.
     ///
-    /// Calls with one lease share a key. It stays if a repeated call has found it first in the queue, because that call cannot
-    /// tell whether an earlier one has returned the lock.
+    /// Calls with one lease share a key, and a repeated call keeps its value. A cancelled call leaves the key if another
+    /// call has returned it or has written it since, or if it was written again while it was first in the queue.
     pub async fn lock(&self, request: LockRequest) -> Result<LockResponse, Error> {
-        let held = self.acquire(&request.name, request.lease, Vec::new()).await?;
+        let held = self.acquire(&request.name, request.lease, None).await?;
         Ok(LockResponse { header: self.header_at(held.confirmed_at), key: held.key })
     }
 
@@ -34,11 +29,12 @@ impl Node {
         Ok(UnlockResponse { header: self.delete_range(delete).await?.header })
     }
 
+    /// Without a `value`, an existing key keeps its own.
     pub(super) async fn acquire(
         &self,
         name: &[u8],
         mut lease: i64,
-        value: Vec<u8>,
+        value: Option<Vec<u8>>,
     ) -> Result<Held, Error> {
         if lease == 0 {
             lease = self.grant(LeaseGrantRequest { ttl: self.limits().lock_ttl, id: 0 }).await?.id;
@@ -46,43 +42,60 @@ impl Node {
         let queue = Queue::new(name);
         let sign = if lease < 0 { "-" } else { "" };
         let key = [&queue.start, format!("{sign}{:x}", lease.unsigned_abs()).as_bytes()].concat();
+        let keeps_value = value.is_none();
+        let value = value.unwrap_or_default();
         let put = PutRequest { key, value, lease, prev_kv: true, ..PutRequest::default() };
-        // The first read may be stale. It spares a call that is not a repeat the quorum round.
-        if self.find_held(&queue, &put).await?.is_some() {
+        let own = Key::from(&put.key[..]);
+        // This read may be stale. It spares a call that is not a repeat the quorum round.
+        let exists = self.read(|view, _| view.get(&own).is_some()).await?;
+        if exists {
             self.sync().await?;
-            if let Some(held) = self.find_held(&queue, &put).await? {
+            if let Some(held) = self.find_held(&queue, &put, keeps_value).await? {
                 return Ok(held);
             }
         }
-        let mut waiter = self.join_queue(&queue, put).await?;
-        let confirmed_at = match waiter.standing {
-            Standing::Queued => self.wait_for_turn(&queue, &mut waiter).await?,
-            Standing::First | Standing::Settled => waiter.written,
+        let mut waiter = self.join_queue(&queue, put, keeps_value, exists).await?;
+        let confirmed_at = if waiter.is_first {
+            waiter.written
+        } else {
+            self.wait_for_turn(&queue, &(own.clone(), waiter.created), &mut waiter).await?
         };
-        waiter.standing = Standing::Settled;
+        waiter.settle();
         self.0.returned_locks.insert(waiter.written);
-        Ok(Held { key: waiter.key.clone(), lease, created: waiter.created, confirmed_at })
+        Ok(Held { key: own.to_vec(), lease, created: waiter.created, confirmed_at })
     }
 
-    /// Writes the caller's key. The write runs in a task, so that the key is cleaned up even if the call is cancelled
+    /// Claims the caller's key. The write runs in a task, so that the key is cleaned up even if the call is cancelled
     /// while the write is in flight. A call that is cancelled earlier, such as during an election, writes nothing.
-    async fn join_queue(&self, queue: &Queue, put: PutRequest) -> Result<Waiter, Error> {
+    async fn join_queue(
+        &self,
+        queue: &Queue,
+        put: PutRequest,
+        keeps_value: bool,
+        exists: bool,
+    ) -> Result<Waiter, Error> {
         let (sender, enqueued) = oneshot::channel();
-        let waiter = Waiter::new(self, &put.key);
-        let queue = queue.clone();
+        let waiter = Waiter::new(self, queue, &put.key);
         self.0.executor.spawn(async move {
-            let result = waiter.enqueue(queue, put, || sender.is_closed()).await;
+            let result = waiter.enqueue(put, keeps_value, exists, || sender.is_closed()).await;
             drop(sender.send(result));
         });
         enqueued.await.map_err(|_| Error::Stopped)?
     }
 
-    /// Reads the local replica, and returns the lock if a repeated call need not write it again. That requires that the
-    /// last writer of the key is [settled](Standing::Settled), because only a write stops that call's clean-up.
-    async fn find_held(&self, queue: &Queue, put: &PutRequest) -> Result<Option<Held>, Error> {
+    /// Reads the local replica, and returns the lock if it is known to be [held](super::waiter), so that a repeated call
+    /// need not claim it.
+    async fn find_held(
+        &self,
+        queue: &Queue,
+        put: &PutRequest,
+        keeps_value: bool,
+    ) -> Result<Option<Held>, Error> {
         let own = Key::from(&put.key[..]);
         let found = self.read(|view, _| Some((view.revision, view.get(&own)?.to_proto(&own))));
-        let found = found.await?.filter(|(_, kv)| kv.value == put.value && kv.lease == put.lease);
+        let found = found
+            .await?
+            .filter(|(_, kv)| (keeps_value || kv.value == put.value) && kv.lease == put.lease);
         let Some((confirmed_at, kv)) = found else { return Ok(None) };
         let first_at = if self.0.returned_locks.contains(kv.mod_revision) {
             confirmed_at
@@ -108,13 +121,17 @@ impl Node {
     }
 
     /// Returns a revision at which the waiter's key is the first.
-    async fn wait_for_turn(&self, queue: &Queue, waiter: &mut Waiter) -> Result<i64, Error> {
-        let own = (Key::from(&waiter.key[..]), waiter.created);
+    async fn wait_for_turn(
+        &self,
+        queue: &Queue,
+        own: &(Key, i64),
+        waiter: &mut Waiter,
+    ) -> Result<i64, Error> {
         loop {
-            self.wait_for_previous(queue, &own).await?;
+            self.wait_for_previous(queue, own).await?;
             // Without this quorum round, a lagging member could return a lock whose lease has long expired.
             self.sync().await?;
-            let Place { revision, written, previous } = self.find_place(queue, &own).await?;
+            let Place { revision, written, previous } = self.find_place(queue, own).await?;
             match (written.ok_or(Error::SessionExpired)?, previous) {
                 (_, Some(_)) => {}
                 (written, None) if written == waiter.written => return Ok(revision),
@@ -171,8 +188,8 @@ pub(super) struct Held {
 /// The keys under one name.
 #[derive(Clone)]
 pub(super) struct Queue {
-    start: Vec<u8>,
-    end: Vec<u8>,
+    pub(super) start: Vec<u8>,
+    pub(super) end: Vec<u8>,
 }
 
 impl Queue {
@@ -200,119 +217,6 @@ impl Queue {
 /// Returns the revision of a key's last write, or `None` if the key was deleted or recreated after `created`.
 fn written_at(view: View<'_>, (key, created): &(Key, i64)) -> Option<i64> {
     view.get(key).filter(|version| version.created == *created).map(|version| version.at.revision)
-}
-
-/// A call's place in a queue. Calls with the same lease share a key, and only the one that wrote it last may delete it.
-struct Waiter {
-    node: Node,
-    key: Vec<u8>,
-    created: i64,
-    written: i64,
-    standing: Standing,
-}
-
-/// Decides whether a call must wait, and whether it deletes its key when it is dropped. Other members infer this from the
-/// key's history, so all releases must agree on when a call is settled.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Standing {
-    /// The call has written its key behind another.
-    Queued,
-    /// The call has created the only key of its queue.
-    First,
-    /// The call deletes nothing. It has not written its key, has returned it, or has rewritten the first key of the
-    /// queue, which an earlier call may have returned.
-    Settled,
-}
-
-impl Waiter {
-    fn new(node: &Node, key: &[u8]) -> Self {
-        node.0.waiters.fetch_add(1, Ordering::Relaxed);
-        Self {
-            node: node.clone(),
-            key: key.to_vec(),
-            created: 0,
-            written: 0,
-            standing: Standing::Settled,
-        }
-    }
-
-    async fn enqueue(
-        mut self,
-        Queue { start, end }: Queue,
-        put: PutRequest,
-        is_cancelled: impl Fn() -> bool,
-    ) -> Result<Self, Error> {
-        let mut first = RangeRequest {
-            key: start,
-            range_end: end,
-            limit: 1,
-            keys_only: true,
-            ..RangeRequest::default()
-        };
-        first.set_sort_target(SortTarget::Create);
-        first.set_sort_order(SortOrder::Ascend);
-        let success = vec![Request::RequestPut(put).into(), Request::RequestRange(first).into()];
-        let txn = Kind::Txn(TxnRequest { success, ..TxnRequest::default() });
-        let response = self.node.propose_unless(txn, is_cancelled).await?;
-        let responses = Vec::from_iter(response.responses.into_iter().filter_map(|it| it.response));
-        let [Response::ResponsePut(put), Response::ResponseRange(first)] = &responses[..] else {
-            unreachable!("each operation has its response")
-        };
-        self.written = response.header.unwrap_or_default().revision;
-        self.created =
-            put.prev_kv.as_ref().map_or(self.written, |previous| previous.create_revision);
-        self.standing = if first.kvs[0].key != self.key {
-            Standing::Queued
-        } else if put.prev_kv.is_none() {
-            Standing::First
-        } else {
-            Standing::Settled
-        };
-        Ok(self)
-    }
-
-    /// Writes the key again, so that a later call that is cancelled cannot delete the lock.
-    async fn take_back(&mut self) -> Result<i64, Error> {
-        let put = PutRequest {
-            key: self.key.clone(),
-            ignore_value: true,
-            ignore_lease: true,
-            ..PutRequest::default()
-        };
-        let exists =
-            equals(&self.key, CompareTarget::Create, TargetUnion::CreateRevision(self.created));
-        let response = self
-            .node
-            .txn(TxnRequest { compare: vec![exists], ..Request::RequestPut(put).into() })
-            .await?;
-        let header = response.header.filter(|_| response.succeeded);
-        self.written = header.ok_or(Error::SessionExpired)?.revision;
-        Ok(self.written)
-    }
-}
-
-impl Drop for Waiter {
-    fn drop(&mut self) {
-        if self.standing == Standing::Settled {
-            self.node.0.waiters.fetch_sub(1, Ordering::Relaxed);
-            return;
-        }
-        let delete = DeleteRangeRequest { key: self.key.clone(), ..DeleteRangeRequest::default() };
-        let is_unchanged =
-            equals(&self.key, CompareTarget::Mod, TargetUnion::ModRevision(self.written));
-        let txn = TxnRequest {
-            compare: vec![is_unchanged],
-            ..Request::RequestDeleteRange(delete).into()
-        };
-        let node = self.node.clone();
-        self.node.0.executor.spawn(async move {
-            // The comparison makes the delete idempotent, so it is safe to retry. An attempt may fail at once.
-            while matches!(node.txn(txn.clone()).await, Err(Error::NoLeader | Error::Timeout)) {
-                node.0.executor.sleep(BACKOFF).await;
-            }
-            node.0.waiters.fetch_sub(1, Ordering::Relaxed);
-        });
-    }
 }
 
 pub(super) fn equals(key: &[u8], target: CompareTarget, operand: TargetUnion) -> Compare {

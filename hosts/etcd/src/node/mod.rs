@@ -27,6 +27,7 @@ mod lock;
 mod native;
 mod restart;
 mod returned_locks;
+mod waiter;
 mod watch;
 
 /// The settings of a [`Node`].
@@ -237,25 +238,27 @@ impl Node {
     }
 
     fn command(&self, kind: Kind) -> Command {
-        Command { kind: Some(kind), quota: self.0.settings.quota, automatic: false }
+        Command {
+            kind: Some(kind),
+            quota: self.0.settings.quota,
+            automatic: false,
+            claimant: Some(0),
+        }
     }
 
     async fn propose(&self, kind: Kind) -> Result<TxnResponse, Error> {
-        self.propose_unless(kind, || false).await
+        self.check_size(&kind)?;
+        self.send(self.command(kind), || false).await
     }
 
-    /// Starts no attempt once `is_cancelled` returns true, but awaits the outcome of one that is in flight.
-    async fn propose_unless(
-        &self,
-        kind: Kind,
-        is_cancelled: impl Fn() -> bool,
-    ) -> Result<TxnResponse, Error> {
+    fn check_size(&self, kind: &Kind) -> Result<(), Error> {
         if kind.encoded_len() > self.limits().request_bytes {
             return Err(Error::RequestTooLarge);
         }
-        self.send(self.command(kind), is_cancelled).await
+        Ok(())
     }
 
+    /// Starts no attempt once `is_cancelled` returns true, but awaits the outcome of one that is in flight.
     async fn send(
         &self,
         command: Command,
@@ -325,6 +328,18 @@ impl Node {
             }
         }
     }
+}
+
+/// Whether nodes propose this command without a client. Only for `lessor-server`; not a stable API.
+#[must_use]
+pub fn is_upkeep(command: &lessor::Command) -> bool {
+    if let lessor::Command::Host(host) = command {
+        return Command::decode(&*host.payload).is_ok_and(|command| {
+            command.automatic
+                || matches!(command.kind, Some(Kind::Publish(_) | Kind::Membership(_)))
+        });
+    }
+    matches!(command, lessor::Command::Grant { id, .. } if *id == READ_INDEX.lease())
 }
 
 impl fmt::Debug for Node {

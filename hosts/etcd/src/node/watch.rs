@@ -10,7 +10,7 @@ use crate::proto::etcdserverpb::{WatchRequest, WatchResponse};
 use crate::watches::{Polled, Watches};
 
 impl Node {
-    /// Serves one watch stream. The stream continues after `requests` has ended, and ends after an error.
+    /// Serves one watch stream. The stream ends after an error, or once `requests` has ended and no watch is left.
     ///
     /// It reads the history only when it is polled, so a client that does not read costs no memory.
     pub fn watch<S>(
@@ -26,10 +26,9 @@ impl Node {
             watches: Watches::new(self.0.settings.watch_batch_bytes, self.0.replica.subscriber()),
             progress_at: self.next_progress(),
         };
-        stream::try_unfold(
-            stream,
-            |mut stream| async move { Ok(Some((stream.next().await?, stream))) },
-        )
+        stream::try_unfold(stream, |mut stream| async move {
+            Ok(stream.next().await?.map(|response| (response, stream)))
+        })
     }
 
     fn next_progress(&self) -> Instant {
@@ -45,14 +44,20 @@ struct WatchStream {
 }
 
 impl WatchStream {
-    async fn next(&mut self) -> Result<WatchResponse, Error> {
+    async fn next(&mut self) -> Result<Option<WatchResponse>, Error> {
         let Self { node, requests, watches, progress_at } = self;
         let replica = &node.0.replica;
         let executor = node.0.handle.executor();
         let mut wanted = Some(0);
         loop {
             if let Some(response) = watches.poll_response() {
-                return Ok(WatchResponse { header: node.complete(response.header), ..response });
+                return Ok(Some(WatchResponse {
+                    header: node.complete(response.header),
+                    ..response
+                }));
+            }
+            if requests.is_done() && watches.is_empty() {
+                return Ok(None);
             }
             if executor.now() >= *progress_at {
                 *progress_at = node.next_progress();
@@ -61,8 +66,8 @@ impl WatchStream {
             }
             tokio::select! {
                 biased;
-                Some(request) = requests.next() => {
-                    let Some(request) = request.request_union else { continue };
+                request = requests.next(), if !requests.is_done() => {
+                    let Some(request) = request.and_then(|it| it.request_union) else { continue };
                     if !matches!(request, RequestUnion::CancelRequest(_)) {
                         // etcd's Go client gives up its watches after `NoLeader`, but reconnects after other errors.
                         let caught_up = node.catch_up().await;

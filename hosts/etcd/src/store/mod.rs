@@ -11,7 +11,9 @@ pub use self::replica::Replica;
 pub use self::tables::with_tables;
 use crate::key_space::{Cause, KeySpace};
 use crate::knobs;
+use crate::proto::etcdserverpb::request_op::Request;
 use crate::proto::store::Command;
+use crate::proto::store::command::Kind;
 
 mod replica;
 mod tables;
@@ -126,6 +128,7 @@ impl<B: Backend> KeyStore<B> {
         let mut space = self.replica.lock();
         let _old = std::mem::replace(&mut *space, loaded);
         self.replica.forget_ended();
+        self.replica.claims().handle_unattributed(space.history().revision());
         self.replica.publish(applied, space.history().revision(), None);
         self.replica.unlock(space);
         Ok(())
@@ -196,7 +199,7 @@ fn run(
                 replica.note_ended(id.get(), space.history().revision());
             }
             Change::Host(index, command) => {
-                let Ok(Command { kind: Some(kind), quota, automatic }) =
+                let Ok(Command { kind: Some(kind), quota, automatic, claimant }) =
                     Command::decode(&*command.payload)
                 else {
                     replica.close();
@@ -205,7 +208,17 @@ fn run(
                     )));
                 };
                 let cause = if automatic { Cause::Automatic } else { Cause::Request };
+                let claim =
+                    claimant.filter(|id| *id != 0).and_then(|id| Some((first_put(&kind)?, id)));
+                let before = space.history().revision();
                 replies.push((*index, space.handle_command(kind, quota, cause).encode_to_vec()));
+                let revision = space.history().revision();
+                match claim {
+                    _ if revision == before => {}
+                    Some((key, id)) => replica.claims().handle_claim(&key, id, revision),
+                    None if claimant.is_none() => replica.claims().handle_unattributed(revision),
+                    None => {}
+                }
             }
             Change::Write(Write::PutItem(item, _)) => space.handle_attached(item),
             Change::Write(Write::DeleteItem(item)) => space.handle_detached(item),
@@ -216,6 +229,13 @@ fn run(
         }
     }
     Ok(replies)
+}
+
+/// The key that a transaction puts first.
+fn first_put(command: &Kind) -> Option<Vec<u8>> {
+    let Kind::Txn(txn) = command else { return None };
+    let Some(Request::RequestPut(put)) = &txn.success.first()?.request else { return None };
+    Some(put.key.clone())
 }
 
 fn merge(earlier: Option<Transaction>, mut later: Transaction) -> Transaction {

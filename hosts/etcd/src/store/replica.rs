@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockWriteGuard, TryLockError}
 use lessor::{LeaseId, LogIndex};
 use tokio::sync::Notify;
 
+use crate::claims::Claims;
 use crate::key_space::{Key, KeyRange, KeySpace, READ_INDEX, View};
 use crate::subscriptions::{Subscriber, Subscriptions};
 use crate::{Error, knobs};
@@ -34,6 +35,7 @@ struct Shared {
     /// Notified when `revision` rises. It is only for tasks that know that the next revision concerns them.
     revised: Notify,
     subscriptions: Subscriptions,
+    claims: Claims,
     /// How many grants of clients' leases this replica has applied.
     granted: AtomicU64,
 }
@@ -53,6 +55,7 @@ impl Replica {
             changed: Notify::new(),
             revised: Notify::new(),
             subscriptions: Subscriptions::new(1),
+            claims: Claims::default(),
             granted: AtomicU64::new(0),
         }))
     }
@@ -82,6 +85,10 @@ impl Replica {
 
     pub(crate) fn granted(&self) -> u64 {
         self.0.granted.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn claims(&self) -> &Claims {
+        &self.0.claims
     }
 
     pub(crate) fn subscriber(&self) -> Subscriber {

@@ -86,6 +86,10 @@ impl Watches {
         }
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.watches.is_empty()
+    }
+
     pub(crate) fn handle_request(&mut self, revision: i64, request: RequestUnion) {
         let header = header_at(revision);
         match request {

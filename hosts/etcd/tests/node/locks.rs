@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use lessor::RequestError;
 use lessor::driver::proxy::{Proxy, ProxyCall};
-use lessor_etcd::proto::etcdserverpb::{CompactionRequest, RangeRequest};
+use lessor_etcd::proto::etcdserverpb::{CompactionRequest, PutRequest, RangeRequest};
 use lessor_etcd::proto::v3lockpb::{LockRequest, UnlockRequest};
 use lessor_etcd::{Error, Node, Settings};
 use tokio::time::{sleep, timeout};
@@ -129,6 +129,93 @@ async fn clean_up_backs_off() {
     let failed_at = relay(true).await;
     assert!(relay(false).await > failed_at);
     assert_eq!(version(&node, "lock/2").await, None);
+}
+
+/// The engine stalls while two calls with one lease are in flight, at one member or at two.
+#[tokio::test(start_paused = true)]
+async fn stalled_calls_that_are_cancelled_leave_the_lock_free() {
+    for is_in_doubt in [false, true] {
+        let Setup { node, handle, replica, .. } = setup().await;
+        let (mut proxy, proxied) = Proxy::new(None);
+        let members =
+            [(); 2].map(|()| Node::new(proxied.clone(), replica.clone(), Settings::default()));
+        for member in &members {
+            assert!(timeout(Duration::from_millis(100), member.lock(free())).await.is_err());
+        }
+        tokio::spawn(async move {
+            for count in 0.. {
+                let Some(ProxyCall::Request(_, request, responder, _)) = proxy.recv().await else {
+                    return;
+                };
+                let response = handle.request(request).await.unwrap();
+                drop(responder.send(if is_in_doubt && count < 2 {
+                    Err(RequestError::Unknown)
+                } else {
+                    Ok(response)
+                }));
+            }
+        });
+        assert_eq!(version(&node, "free/2").await, None);
+        assert_eq!(node.header().unwrap().revision, 4, "the key was created and deleted");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn cancelled_repeat_keeps_the_lock() {
+    let Setup { node, peer, .. } = setup().await;
+    for member in [&node, &peer] {
+        for polls in 1..20 {
+            let mut call = Box::pin(member.lock(lock(1)));
+            for _ in 0..polls {
+                if call.as_mut().now_or_never().is_some() {
+                    break;
+                }
+                tokio::task::yield_now().await;
+            }
+            drop(call);
+            assert!(version(&node, "lock/1").await.is_some());
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn repeated_lock_keeps_the_value() {
+    let Setup { node, peer, .. } = setup().await;
+    let mut waiter = pin!(node.lock(lock(2)));
+    assert!(timeout(Duration::from_secs(1), &mut waiter).await.is_err());
+    for lease in [1, 2] {
+        write_value(&node, lease).await;
+    }
+    peer.lock(lock(1)).await.unwrap();
+    node.unlock(UnlockRequest { key: "lock/1".into() }).await.unwrap();
+    let key = peer.lock(lock(2)).await.unwrap().key;
+    let found = node.range(RangeRequest { key, ..RangeRequest::default() }).await.unwrap();
+    assert_eq!(found.kvs[0].value, b"value");
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiter_that_wrote_its_key_leaves_unless_a_retry_waits() {
+    for has_retry in [false, true] {
+        let Setup { node, peer, .. } = setup().await;
+        let mut call = Box::pin(node.lock(lock(2)));
+        assert!(timeout(Duration::from_secs(1), &mut call).await.is_err());
+        let mut retry = Box::pin(peer.lock(lock(2)));
+        if has_retry {
+            assert!(timeout(Duration::from_secs(1), &mut retry).await.is_err());
+        }
+        write_value(&peer, 2).await;
+        drop(call);
+        assert_eq!(version(&node, "lock/2").await.is_some(), has_retry);
+        drop(retry);
+        assert_eq!(version(&node, "lock/2").await, None);
+    }
+}
+
+async fn write_value(node: &Node, lease: i64) {
+    let key = format!("lock/{lease}").into();
+    node.put(PutRequest { key, value: "value".into(), lease, ..PutRequest::default() })
+        .await
+        .unwrap();
 }
 
 /// The write has three copies of the name: the key, and both ends of the queue's range.

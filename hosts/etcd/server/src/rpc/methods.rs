@@ -175,14 +175,16 @@ fn has_operation(txn: &TxnRequest, is_wanted: fn(&Operation) -> bool) -> bool {
 
 fn watch(context: Context, requests: Requests) -> Running {
     async move {
-        // A bad request ends the call; the end of the requests does not.
+        // A bad request ends the call with an error. Its stream stays open, or the call could end without that error.
         let (failed, failure) = oneshot::channel();
-        let requests =
-            requests.map(|request| decode(request?)).scan(Some(failed), |failed, request| {
-                ready(
-                    request.map_err(|status| failed.take().map(|failed| failed.send(status))).ok(),
-                )
-            });
+        let mut failed = Some(failed);
+        let requests = requests.then(move |request| match request.and_then(decode) {
+            Ok(request) => ready(request).left_future(),
+            Err(status) => {
+                drop(failed.take().map(|failed| failed.send(status)));
+                std::future::pending().right_future()
+            }
+        });
         let failure = async move {
             let Ok(status) = failure.await else { return std::future::pending().await };
             status

@@ -1,9 +1,10 @@
-//! The rule for the keys of Lock and Campaign calls: a clean-up removes no key that a call has returned, and every key
-//! whose calls were all cancelled.
+//! The rule for the keys of Lock and Campaign calls: a call that fails or is cancelled deletes its key, unless another
+//! call has claimed it since, or the key is held. A Lock call keeps the key's value.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use lessor_etcd::proto::etcdserverpb::compare::CompareTarget;
+use lessor_etcd::proto::mvccpb::KeyValue;
 use lessor_etcd::proto::store::command::Kind;
 use lessor_etcd::proto::v3electionpb::LeaderKey;
 
@@ -20,20 +21,58 @@ pub(super) fn key(lease: i64) -> Vec<u8> {
 #[derive(Default)]
 pub(super) struct Locks {
     pub(super) returned: Vec<LeaderKey>,
+    /// The keys that were written again while they were first, which count as held.
+    rewritten: BTreeSet<i64>,
     cleaned_up: BTreeSet<i64>,
-    /// The member that knows of each revision because it has written it, unless it has restarted since.
-    writers: BTreeMap<i64, usize>,
+    last_claims: BTreeMap<i64, Claim>,
+}
+
+struct Claim {
+    member: usize,
+    revision: i64,
+    /// Whether the member can know the claim's fate. It cannot after a restart or a snapshot, or if the claim was
+    /// delayed until after it had given up.
+    is_known: bool,
 }
 
 impl Locks {
-    pub(super) fn handle_entry(&mut self, entry: &Entry, before: &KeySpace) {
+    /// Checks an entry that a member has proposed. `is_awaited` is false if its request has already failed.
+    pub(super) fn handle_entry(
+        &mut self,
+        member: usize,
+        is_awaited: bool,
+        entry: &Entry,
+        before: &KeySpace,
+    ) {
+        let revision = entry.state.revision();
+        if let Some(kv) = queue(&entry.state).find(|kv| kv.mod_revision > before.revision()) {
+            if kv.version > 1 && entry.state.leader_at(revision, NAME) == Some(kv) {
+                self.rewritten.insert(kv.create_revision);
+            }
+            if entry.is_claim {
+                let claim = Claim { member, revision, is_known: is_awaited };
+                self.last_claims.insert(kv.create_revision, claim);
+                // Every campaign has a value.
+                let had_value = before.get(&kv.key).is_some_and(|old| !old.value.is_empty());
+                assert!(
+                    !had_value || !kv.value.is_empty(),
+                    "a Lock call has erased a value: {kv:?}"
+                );
+            }
+        }
         if let Some((Kind::Txn(txn), Ok(response))) = &entry.command
             && let [compare] = &txn.compare[..]
             && compare.key.starts_with(NAME)
             && compare.target() == CompareTarget::Mod
             && response.succeeded
         {
-            self.cleaned_up.extend(before.get(&compare.key).map(|kv| kv.create_revision));
+            let created = before.get(&compare.key).unwrap().create_revision;
+            assert_eq!(
+                self.last_claims[&created].member, member,
+                "a clean-up has ignored a later claim"
+            );
+            assert!(!self.rewritten.contains(&created), "a clean-up has removed a held key");
+            self.cleaned_up.insert(created);
             self.check();
         }
     }
@@ -50,12 +89,12 @@ impl Locks {
         self.check();
     }
 
-    pub(super) fn handle_response(&mut self, member: usize, revision: i64) {
-        self.writers.insert(revision, member);
-    }
-
-    pub(super) fn handle_restart(&mut self, member: usize) {
-        self.writers.retain(|_, writer| *writer != member);
+    /// The member has restarted, or has skipped the entries up to `revision` by a snapshot.
+    pub(super) fn handle_gap(&mut self, member: usize, revision: i64) {
+        let claims = self.last_claims.values_mut();
+        for claim in claims.filter(|claim| claim.member == member && claim.revision <= revision) {
+            claim.is_known = false;
+        }
     }
 
     pub(super) fn has_cleaned_up(&self) -> bool {
@@ -64,12 +103,16 @@ impl Locks {
 
     /// Checks the keys that are left after all calls and clean-ups have ended.
     pub(super) fn check_left(&self, state: &KeySpace) {
-        for kv in state.keys().filter(|kv| kv.key.starts_with(NAME)) {
-            let is_returned = self.returned.iter().any(|it| it.rev == kv.create_revision);
-            // A call that rewrites the first key cannot tell whether an earlier call has returned it.
-            let may_be_held = kv.version > 1 && state.leader_at(kv.mod_revision, NAME) == Some(kv);
-            let is_known = self.writers.contains_key(&kv.mod_revision);
-            assert!(is_returned || may_be_held || !is_known, "a cancelled call has left {kv:?}");
+        for kv in queue(state) {
+            let created = kv.create_revision;
+            let is_held = self.returned.iter().any(|it| it.rev == created)
+                || self.rewritten.contains(&created);
+            // After a compaction no member can tell since when the key is first.
+            let may_be_held = kv.version > 1
+                && kv.mod_revision < state.compacted
+                && state.leader_at(state.compacted, NAME) == Some(kv);
+            let is_known = self.last_claims[&created].is_known;
+            assert!(is_held || may_be_held || !is_known, "a cancelled call has left {kv:?}");
         }
     }
 
@@ -77,4 +120,8 @@ impl Locks {
         let lost = self.returned.iter().find(|it| self.cleaned_up.contains(&it.rev));
         assert_eq!(lost, None, "a clean-up has removed a lock that a call has returned");
     }
+}
+
+fn queue(state: &KeySpace) -> impl Iterator<Item = &KeyValue> {
+    state.keys().filter(|kv| kv.key.starts_with(NAME))
 }

@@ -19,6 +19,8 @@ pub(super) struct Log(pub(super) Vec<Entry>);
 pub(super) struct Entry {
     pub(super) change: Option<Change>,
     pub(super) command: Option<(Kind, Result<TxnResponse, Error>)>,
+    /// Whether the command is a write of a Lock or Campaign call.
+    pub(super) is_claim: bool,
     pub(super) state: KeySpace,
 }
 
@@ -55,16 +57,22 @@ impl Log {
             Request::Revoke { id } => {
                 state.revoke(id.get());
                 let change = Some(Change::Write(Write::DeleteLease(id)));
-                self.0.push(Entry { change, command: None, state });
+                self.0.push(Entry { change, command: None, is_claim: false, state });
                 Ok(Response::Applied { index })
             }
             Request::Host(ref host) => {
-                let Command { kind, quota, .. } = Command::decode(&*host.payload).unwrap();
+                let Command { kind, quota, claimant, .. } =
+                    Command::decode(&*host.payload).unwrap();
                 let kind = kind.unwrap();
                 let result = state.execute(&kind, quota);
                 let reply = reply(&result).encode_to_vec();
                 let change = Some(Change::Host(index, host.clone().into()));
-                self.0.push(Entry { change, command: Some((kind, result)), state });
+                self.0.push(Entry {
+                    change,
+                    command: Some((kind, result)),
+                    is_claim: claimant > Some(0),
+                    state,
+                });
                 Ok(Response::Host { index, reply })
             }
             _ => unreachable!("no call of the fuzzer sends {request:?}"),
@@ -75,7 +83,7 @@ impl Log {
         let mut state = self.latest().clone();
         state.leases.insert(id.get(), 0);
         let change = Some(Change::Write(Write::PutLease(LeaseRecord { id, ttl, remaining: None })));
-        self.0.push(Entry { change, command: None, state });
+        self.0.push(Entry { change, command: None, is_claim: false, state });
         Response::Granted { id, ttl, index: LogIndex(self.end() as u64) }
     }
 }

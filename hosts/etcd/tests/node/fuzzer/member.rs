@@ -19,8 +19,8 @@ pub(super) struct Member {
     engine: Proxy,
     /// The requests that the leader has yet to execute. One whose caller has timed out has no responder.
     pub(super) requests: Vec<(Request, Option<Responder>)>,
-    /// The responses on their way back, each with the revision that its request has made, if any.
-    pub(super) responses: Vec<(Outcome, Responder, Option<i64>)>,
+    /// The responses on their way back.
+    pub(super) responses: Vec<(Outcome, Responder)>,
     /// The highest revision in a response of this process.
     pub(super) revealed: i64,
 }

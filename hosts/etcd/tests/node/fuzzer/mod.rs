@@ -9,7 +9,7 @@ use lessor::{LeaseId, Request, RequestError};
 use lessor_etcd::proto::etcdserverpb::request_op::Request as Operation;
 use lessor_etcd::proto::etcdserverpb::watch_request::RequestUnion;
 use lessor_etcd::proto::etcdserverpb::{
-    HashKvRequest, RangeRequest, WatchCancelRequest, WatchProgressRequest,
+    HashKvRequest, PutRequest, RangeRequest, WatchCancelRequest, WatchProgressRequest,
 };
 use lessor_etcd::{Error, KeyStore, Replica, Settings, knobs};
 use test_support::fuzz::{Case, Fuzzer, Offers, when};
@@ -80,8 +80,11 @@ enum Step {
     Lock(usize),
     /// A holder proclaims or resigns, or a client asks who leads.
     Lead(usize),
+    /// A client writes to the key of its lock, or of its place in the queue.
+    WriteKey(usize),
     Cancel,
     Watch(usize),
+    HalfClose(usize),
     Observe(usize),
     ReadStreams(usize),
     Execute(usize),
@@ -179,7 +182,10 @@ impl World {
             offers.optional(when(may_call, 2), Step::Compact(at));
             offers.optional(when(may_call, 12), Step::Lock(at));
             offers.optional(when(may_call && !self.locks.returned.is_empty(), 6), Step::Lead(at));
-            offers.optional(4, Step::Watch(at));
+            offers.optional(when(may_call, 4), Step::WriteKey(at));
+            let takes_requests = self.watches[at].as_ref().map(|it| it.requests.is_some());
+            offers.optional(when(takes_requests != Some(false), 4), Step::Watch(at));
+            offers.optional(when(takes_requests == Some(true), 1), Step::HalfClose(at));
             offers.optional(when(self.observers[at].is_none(), 1), Step::Observe(at));
             offers.optional(when(has_requests || has_responses, 4), Step::Fail(at));
             offers.optional(2, Step::Fsync(at));
@@ -233,6 +239,17 @@ impl World {
                     [resign.clone(), resign, Rpc::Proclaim(leader, "z".into()), Rpc::Leader];
                 self.call(case, at, case.pick(&choices));
             }
+            Step::WriteKey(at) => {
+                let key = locks::key(lease);
+                let put = PutRequest {
+                    key,
+                    value: "w".into(),
+                    ignore_lease: true,
+                    ..PutRequest::default()
+                };
+                self.call(case, at, Rpc::Txn(Operation::RequestPut(put).into()));
+            }
+            Step::HalfClose(at) => self.watches[at].as_mut().unwrap().requests = None,
             Step::Cancel => {
                 let call = self.calls.remove(case.index(self.calls.len()));
                 case.say(|| format!("    {:?} at member {}", call.rpc, call.member));
@@ -280,6 +297,7 @@ impl World {
                 source.store.0.lock().unwrap().fails_after_effect = None;
                 let result = member.install(source);
                 case.reach("snapshot", result.is_ok());
+                self.locks.handle_gap(at, source.replica.revision());
                 self.handle_commit(case, at, result);
             }
             Step::FailCommit(at) => {
@@ -305,23 +323,19 @@ impl World {
         let (request, responder) = self.members[at].requests.remove(position);
         let before = self.log.end();
         let outcome = self.log.execute(&request);
-        let mut written = None;
         if let [before, entry] = &self.log.0[before..] {
             let revision = entry.state.revision();
             case.say(|| {
                 format!("    entry {} at revision {revision}: {:?}", self.log.end(), entry.command)
             });
-            self.locks.handle_entry(entry, &before.state);
-            written = Some(revision).filter(|it| *it > before.state.revision());
+            self.locks.handle_entry(at, responder.is_some(), entry, &before.state);
         }
-        self.members[at].responses.extend(responder.map(|responder| (outcome, responder, written)));
+        self.members[at].responses.extend(responder.map(|responder| (outcome, responder)));
     }
 
     fn respond(&mut self, at: usize, position: usize) {
-        let (outcome, responder, written) = self.members[at].responses.remove(position);
-        if let (Ok(()), Some(revision)) = (responder.send(outcome), written) {
-            self.locks.handle_response(at, revision);
-        }
+        let (outcome, responder) = self.members[at].responses.remove(position);
+        drop(responder.send(outcome));
     }
 
     fn serve(&mut self, case: &Case<Step>, at: usize) {
@@ -367,7 +381,7 @@ impl World {
         self.calls.extract_if(.., |call| call.member == at).for_each(|call| call.task.abort());
         self.watches[at] = None;
         self.observers[at] = None;
-        self.locks.handle_restart(at);
+        self.locks.handle_gap(at, i64::MAX);
         let store = self.members[at].store.clone();
         let mut disk = store.0.lock().unwrap();
         disk.fails_after_effect = None;

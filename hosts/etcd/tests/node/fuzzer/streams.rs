@@ -1,6 +1,7 @@
 //! Watch and Observe streams, which advance only when their client reads.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::task::Poll;
 
 use futures_util::stream::{self, BoxStream};
 use futures_util::{FutureExt as _, StreamExt as _};
@@ -19,7 +20,9 @@ const POLLS: usize = 3;
 
 /// Each watch gets exactly its events, in whole revisions, unless it is told of a compaction.
 pub(super) struct WatchStream {
-    requests: mpsc::UnboundedSender<WatchRequest>,
+    /// `None` once the client has half-closed the stream.
+    pub(super) requests: Option<mpsc::UnboundedSender<WatchRequest>>,
+    has_ended: bool,
     responses: BoxStream<'static, Result<WatchResponse, Error>>,
     creating: VecDeque<WatchCreateRequest>,
     /// Each watch's request, with the first revision that it has not seen.
@@ -37,9 +40,10 @@ pub(super) struct Observer {
 impl WatchStream {
     pub(super) fn open(node: &Node) -> Self {
         let (requests, mut sent) = mpsc::unbounded_channel();
-        let responses = node.watch(stream::poll_fn(move |cx| sent.poll_recv(cx))).boxed();
+        let responses = node.watch(stream::poll_fn(move |cx| sent.poll_recv(cx))).fuse().boxed();
         Self {
-            requests,
+            requests: Some(requests),
+            has_ended: false,
             responses,
             creating: VecDeque::new(),
             watches: BTreeMap::new(),
@@ -51,18 +55,31 @@ impl WatchStream {
         if let RequestUnion::CreateRequest(create) = &request {
             self.creating.push_back(create.clone());
         }
-        self.requests.send(WatchRequest { request_union: Some(request) }).unwrap();
+        self.requests
+            .as_ref()
+            .unwrap()
+            .send(WatchRequest { request_union: Some(request) })
+            .unwrap();
     }
 
     pub(super) fn read(&mut self, state: &KeySpace) -> Result<Option<WatchResponse>, Error> {
-        let response = poll(&mut self.responses)?;
+        let Poll::Ready(response) = poll(&mut self.responses) else { return Ok(None) };
+        let response = response.transpose()?;
+        self.has_ended = response.is_none();
+        assert!(!self.has_ended || self.is_done(), "a stream that is in use has ended");
         response.iter().for_each(|response| self.check(state, response));
         Ok(response)
     }
 
     pub(super) fn is_current(&self, state: &KeySpace) -> bool {
         let is_current = |watch| events(state, watch, i64::MAX).is_empty();
-        self.creating.is_empty() && self.watches.values().all(is_current)
+        self.creating.is_empty()
+            && self.watches.values().all(is_current)
+            && self.has_ended == self.is_done()
+    }
+
+    fn is_done(&self) -> bool {
+        self.requests.is_none() && self.creating.is_empty() && self.watches.is_empty()
     }
 
     fn check(&mut self, state: &KeySpace, response: &WatchResponse) {
@@ -127,7 +144,8 @@ impl Observer {
     }
 
     pub(super) fn read(&mut self, state: &KeySpace) -> Result<Option<LeaderResponse>, Error> {
-        let Some(response) = poll(&mut self.responses)? else { return Ok(None) };
+        let Poll::Ready(response) = poll(&mut self.responses) else { return Ok(None) };
+        let response = response.expect("an observer ends only after an error")?;
         let revision = response.header.unwrap().revision;
         assert!(
             revision > self.revision && response.kv != self.last,
@@ -149,7 +167,7 @@ impl Observer {
     }
 }
 
-fn poll<T>(stream: &mut BoxStream<'static, Result<T, Error>>) -> Result<Option<T>, Error> {
+fn poll<T>(stream: &mut BoxStream<'static, T>) -> Poll<Option<T>> {
     let polled = (0..POLLS).find_map(|_| tokio::task::unconstrained(stream.next()).now_or_never());
-    polled.map(|item| item.expect("a stream ends only after an error")).transpose()
+    polled.map_or(Poll::Pending, Poll::Ready)
 }

@@ -287,7 +287,8 @@ impl Model {
                 self.show_change(&state);
             }
             Change::Host(_, host) => {
-                let Command { kind, quota, automatic } = Command::decode(&*host.payload).unwrap();
+                let Command { kind, quota, automatic, .. } =
+                    Command::decode(&*host.payload).unwrap();
                 let kind = kind.unwrap();
                 let next = state.revision() + 1;
                 let permit = Permit::of(&kind);
