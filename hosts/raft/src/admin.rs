@@ -3,6 +3,7 @@
 use std::io::{self, Write as _};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use lessor::driver::LogError;
@@ -11,7 +12,8 @@ use lessor::{LogIndex, MemberId, Request, RequestError};
 use crate::codec::{CHUNK_PROTOCOL, OLDEST_PROTOCOL, ROSTER_PROTOCOL};
 use crate::storage::backup::NewFile;
 use crate::transport::handshake::{Endpoint, Hello};
-use crate::transport::platform::{Platform, TokioPlatform, run_blocking};
+use crate::transport::platform::{Platform, TokioPlatform, run_blocking, timeout};
+use crate::transport::resolver::Resolver;
 use crate::transport::rpc::client::{Client, RpcError};
 use crate::transport::rpc::{Call, Reply};
 use crate::{GroupError, Roster, Security, Status};
@@ -28,6 +30,7 @@ pub struct Admin {
     address: String,
     /// The platform that runs the calls; `None` means the current tokio runtime.
     platform: Option<Arc<dyn Platform>>,
+    resolver: Arc<Resolver>,
 }
 
 /// Why a call of an [`Admin`] failed.
@@ -72,6 +75,7 @@ impl Admin {
             member,
             address: address.to_owned(),
             platform: None,
+            resolver: Arc::default(),
         }
     }
 
@@ -190,6 +194,18 @@ impl Admin {
         Self { platform: Some(platform), ..self }
     }
 
+    /// Runs calls of this client with a timeout that starts once the member's name has been looked up. Not a stable API.
+    #[doc(hidden)]
+    pub async fn within<T>(
+        &self,
+        limit: Duration,
+        calls: impl Future<Output = io::Result<T>>,
+    ) -> io::Result<T> {
+        let platform = self.platform();
+        self.resolver.resolve(&*platform, &self.address).await?;
+        timeout(&*platform, limit, calls).await?
+    }
+
     /// Copies the member's store into memory, for the simulator.
     #[doc(hidden)]
     pub async fn download(&self) -> Result<Vec<u8>, AdminError> {
@@ -233,7 +249,8 @@ impl Admin {
 
     fn connect(&self, protocol: u16) -> Client {
         let platform = self.platform();
-        let endpoint = Endpoint { platform: platform.clone(), security: self.security.clone() };
+        let endpoint = Endpoint::new(platform.clone(), self.security.clone())
+            .with_resolver(self.resolver.clone());
         let hello = Hello::of_admin(protocol, &self.group, self.member);
         let address = self.address.clone();
         Client::new(&*platform, async move { endpoint.connect(&address, &hello).await })

@@ -2,7 +2,10 @@
 //!
 //! A message of protocol 4 is the sender's [`Stores`] in postcard, then a protobuf message of raft-rs or nothing.
 //! Protocol 5 puts a header between the two, as protobuf field 100, which protocol 4 skips as unknown. So both can
-//! share a group, over any transport. Protocol 7 may append a [`Card`] to that header, where protocol 5 ignores it.
+//! share a group, over any transport. Protocol 7 may append a [`Card`] to that header, where protocol 5 ignores it, and
+//! protocol 8 appends a [`Claim`] to each card.
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use lessor::{Entry, LogIndex, Term};
@@ -14,9 +17,12 @@ use crate::RaftError;
 use crate::directory::Directory;
 use crate::identity::{Standing, Store, Stores};
 use crate::storage::lineage::Lineage;
+use crate::storage::stakes::Stake;
 
-/// The protocol of this release. It adds cards, and the expected store in a handshake.
-pub(crate) const PROTOCOL: u16 = 7;
+/// The protocol of this release. It adds claims, and gossip for whichever member is at an address.
+pub(crate) const PROTOCOL: u16 = 8;
+/// The first protocol with cards, and with the expected store in a handshake.
+pub(crate) const CARD_PROTOCOL: u16 = 7;
 /// The first protocol with the admin calls `Roster` and `Register`.
 pub(crate) const ROSTER_PROTOCOL: u16 = 6;
 /// The first protocol with gossip, chunked snapshots, backups and membership calls.
@@ -32,6 +38,7 @@ pub(crate) struct Envelope {
     pub(crate) protocol: u16,
     pub(crate) control: Option<Control>,
     pub(crate) card: Option<Card>,
+    pub(crate) claim: Option<Claim>,
     pub(crate) message: Option<Message>,
 }
 
@@ -42,6 +49,17 @@ pub(crate) struct Card {
     pub(crate) standing: Standing,
     pub(crate) lineage: Lineage,
     pub(crate) notice: Option<Notice>,
+}
+
+/// The sender's [stakes](crate::storage::stakes::Stakes).
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Claim {
+    /// The member that the message is meant for. Any other may object to the sender, but does not accept it.
+    pub(crate) to: u64,
+    pub(crate) own: Stake,
+    pub(crate) without: BTreeMap<u64, Stake>,
+    /// The members that the sender's group has heard since its last outage.
+    pub(crate) outlived: BTreeSet<u64>,
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -101,6 +119,23 @@ impl Envelope {
     /// The store whose message the sender has refused, if this is a refusal.
     pub(crate) fn refused(&self) -> Option<Store> {
         if let Notice::Refusal(store) = self.card.as_ref()?.notice? { Some(store) } else { None }
+    }
+
+    /// Whether the sender may have had a message of the receiver. Before protocol 7, a refusal looks like any other
+    /// message.
+    pub(crate) fn may_be_reply(&self) -> bool {
+        self.refused().is_some() || self.card.is_none()
+    }
+
+    /// Whether the sender has meant this member. Before protocol 8, a message reaches no other.
+    pub(crate) fn is_for(&self, member: u64) -> bool {
+        self.claim.as_ref().is_none_or(|claim| claim.to == member)
+    }
+
+    /// The address that the sender advertises, if this is gossip.
+    pub(crate) fn address(&self) -> Option<&str> {
+        let Some(Control::Gossip { address, .. }) = &self.control else { return None };
+        address.as_deref()
     }
 
     /// The sender's directory, if this is gossip.
@@ -169,8 +204,13 @@ pub(crate) fn encode(
     encode_parts(stores, &to_postcard(&(PROTOCOL, control)), message)
 }
 
-pub(crate) fn encode_with_card(stores: &Stores, control: Option<&Control>, card: &Card) -> Vec<u8> {
-    encode_parts(stores, &to_postcard(&(PROTOCOL, control, card)), None)
+pub(crate) fn encode_gossip(
+    stores: &Stores,
+    gossip: &Control,
+    card: &Card,
+    claim: &Claim,
+) -> Vec<u8> {
+    encode_parts(stores, &to_postcard(&(PROTOCOL, Some(gossip), card, claim)), None)
 }
 
 pub(crate) fn encode_parts(stores: &Stores, header: &[u8], message: Option<&Message>) -> Vec<u8> {
@@ -190,14 +230,18 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<Envelope> {
     let mut protocol = OLDEST_PROTOCOL;
     let mut control = None;
     let mut card = None;
+    let mut claim = None;
     if let Some(tagged) = rest.strip_prefix(&HEADER_TAG) {
         let mut header: &[u8];
         (header, rest) = postcard::take_from_bytes(tagged).ok()?;
         ((protocol, control), header) = postcard::take_from_bytes(header).ok()?;
-        card = postcard::from_bytes(header).ok();
+        if let Ok((found, header)) = postcard::take_from_bytes(header) {
+            card = Some(found);
+            claim = postcard::from_bytes(header).ok();
+        }
     }
     let message = if rest.is_empty() { None } else { Some(decode_message(rest)?) };
-    Some(Envelope { stores, protocol, control, card, message })
+    Some(Envelope { stores, protocol, control, card, claim, message })
 }
 
 /// Converts a message to the form that a member of protocol 4 sends or reads.

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use lessor::MemberId;
 use lessor::backend::RedbBackend;
+use lessor::{Command, MemberId};
 
 use crate::limits::LogLimits;
 use crate::storage::journal_file::WrapJournal;
@@ -71,6 +71,10 @@ pub struct Config {
     /// Not a stable API.
     #[doc(hidden)]
     pub recovery_tag: u64,
+    /// Recognises the commands that the host proposes without a client. They do not count as writes when a recovered
+    /// group and its old one decide which of them stops. Not a stable API.
+    #[doc(hidden)]
+    pub is_upkeep: Option<fn(&Command) -> bool>,
     /// A member ID that was in the list twice.
     twice: Option<MemberId>,
 }
@@ -108,6 +112,7 @@ impl Config {
             clients: None,
             wrap_journal: None,
             recovery_tag: 0,
+            is_upkeep: None,
             twice,
         }
     }

@@ -43,6 +43,11 @@ impl Directory {
         if let (_, Record::Address(address)) = self.0.get(&member)? { Some(address) } else { None }
     }
 
+    /// A member that has this address, and was not removed.
+    pub(crate) fn at(&self, address: &str) -> Option<u64> {
+        self.0.keys().copied().find(|member| self.address(*member) == Some(address))
+    }
+
     pub(crate) fn removed(&self) -> impl Iterator<Item = u64> {
         self.0.keys().copied().filter(|member| self.is_removed(*member))
     }

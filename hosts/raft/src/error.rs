@@ -1,7 +1,7 @@
 //! Why a member cannot start or has ended, and what to do about it.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use lessor::backend::BackendError;
 use lessor::driver::{DriverError, LogError};
@@ -29,7 +29,7 @@ pub enum OpenError {
     #[error(transparent)]
     Backend(#[from] BackendError),
     /// The log in the store cannot be used.
-    #[error("{}: {error}", path.display())]
+    #[error("{}: {}", path.display(), naming_store(&error.to_string(), path))]
     Log {
         /// The store.
         path: PathBuf,
@@ -145,7 +145,7 @@ pub enum RaftError {
     },
     /// The named peer has recovered the group without this member.
     #[error(
-        "member {0} has replaced this member's group by a recovered one; keep its files. Once `lessor-raft status` shows a leader there and you have checked the data, add this member to that group with an empty store. If the recovery was a mistake, stop the recovered group and {RESUME}"
+        "member {0} has replaced this member's group by a recovered one, which lacks any write that only the old group has; keep this member's files, and once `lessor-raft status` shows a leader there, add it with an empty store. If the recovery was a mistake, stop that group and {RESUME}"
     )]
     Superseded(MemberId),
     /// A store was asked to leave its group without the host tables that must apply this many commands at the end of
@@ -154,18 +154,34 @@ pub enum RaftError {
         "its log ends with {0} commands that only its own program can apply. For a lessor-server, start it alone with --force-new-cluster, on this directory or a copy, and with --salvage if the journal is damaged; any other program must call this operation with its host tables"
     )]
     HostCommands(usize),
-    /// This store was restored or has left its group, but that group still serves, and the named peer is in it.
+    /// This store was restored or has left its group, and has taken no write since. That group still serves, and the
+    /// named peer is in it.
     #[error(
         "this store was recovered, but its old group still serves at member {0}; {REPLACE}. To go on from this store instead, stop all old members and {RESUME}"
     )]
     StillServing(MemberId),
+    /// This member has founded a group alone, and has taken no write. The named peer is in a group that has another store
+    /// at this member's address, as when a member that the group has grown from loses its disk.
+    #[error(
+        "this member has lost its store: member {0} is in a group that has another store at this address; once `lessor-raft status` shows a leader there, replace this member, with all members in its list. If that group is unrelated, stop it and {RESUME}"
+    )]
+    StoreLost(MemberId),
 }
 
 /// With an empty store under its old ID, a member could vote twice in a term.
 const REPLACE: &str = "keep this member's files, and once `lessor-raft status` shows a leader among the others, replace it under a new member ID";
-const RESUME: &str = "run `lessor-raft resume STORE`";
+const RESUME: &str = "run `lessor-raft resume` on this store";
 /// The one bar that cannot be lifted. Stores have this text, so it must not change.
 pub(crate) const HALF_LEFT: &str = "the store has half left its group; repeat that operation";
+
+/// Puts the store's path into the commands of a message, so that they can be pasted into a shell.
+#[must_use]
+pub fn naming_store(message: &str, store: &Path) -> String {
+    let path = std::path::absolute(store).unwrap_or_else(|_| store.to_owned());
+    let quoted = path.display().to_string().replace('\'', r"'\''");
+    let message = message.replace("resume` on this store", "resume STORE`");
+    message.replace(" STORE`", &format!(" '{quoted}'`"))
+}
 
 /// What brings a failed member back.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -223,6 +239,7 @@ impl RaftError {
             | Self::GroupMismatch(_)
             | Self::Superseded(_)
             | Self::StillServing(_)
+            | Self::StoreLost(_)
             | Self::Barred(_) => Remedy::Replace,
             Self::JournalNotRead
             | Self::WrongMember { .. }
@@ -237,7 +254,7 @@ impl RaftError {
     /// Returns the error for a store that is barred with this text. Advice that an earlier release stored is replaced,
     /// because it may say to discard the only full copy.
     pub(crate) fn barred(why: String) -> Self {
-        if why == HALF_LEFT || why.contains(RESUME) {
+        if why == HALF_LEFT || why.contains("run `lessor-raft resume") {
             return Self::Barred(why);
         }
         let cause = why.split_once("; ").map_or(&*why, |(cause, _)| cause);

@@ -105,9 +105,9 @@ fn protocol_5_keeps_its_bytes_and_their_meaning() {
 }
 
 #[test]
-fn protocols_6_and_7_keep_their_bytes_and_meaning() {
-    for (kind, bytes, expected) in ["protocol-6.txt", "protocol-7.txt"].into_iter().flat_map(frames)
-    {
+fn protocols_6_to_8_keep_their_bytes_and_meaning() {
+    let names = ["protocol-6.txt", "protocol-7.txt", "protocol-8.txt"];
+    for (kind, bytes, expected) in names.into_iter().flat_map(frames) {
         let again =
             if kind == "hello" { transcode_hello(&bytes) } else { transcode(&kind, &bytes) };
         assert_eq!(again, Some((bytes, expected)));
@@ -217,7 +217,7 @@ pub(crate) fn transcode(kind: &str, bytes: &[u8]) -> Option<(Vec<u8>, String)> {
             (bytes, absent.iter().fold(meaning, |meaning, field| meaning.replace(field, "")))
         }
         _ => {
-            let codec::Envelope { stores, protocol, control, card, message } =
+            let codec::Envelope { stores, protocol, control, card, claim, message } =
                 codec::decode(bytes)?;
             let bytes = match (protocol, &control, &card) {
                 (4, None, None) => {
@@ -227,13 +227,15 @@ pub(crate) fn transcode(kind: &str, bytes: &[u8]) -> Option<(Vec<u8>, String)> {
                 _ => {
                     let mut header = to_postcard(&(protocol, &control));
                     header.extend(card.iter().flat_map(to_postcard));
+                    header.extend(claim.iter().flat_map(to_postcard));
                     codec::encode_parts(&stores, &header, message.as_ref())
                 }
             };
             let control = control.map(|control| format!("{control:?}")).unwrap_or_default();
             let card = card.map(|card| format!("{card:?}")).unwrap_or_default();
+            let claim = claim.map(|claim| format!("{claim:?}")).unwrap_or_default();
             let meaning = format!(
-                "{} {control}{card}{:?}",
+                "{} {control}{card}{claim}{:?}",
                 serde_json::to_string(&stores).unwrap(),
                 message.unwrap_or_default()
             );

@@ -78,6 +78,7 @@ pub use redb;
 #[doc(hidden)]
 pub mod machine {
     pub use crate::codec::to_oldest_protocol;
+    pub use crate::error::naming_store;
     pub use crate::open::open_on;
     pub use crate::peer::{SavedLog, Stats};
     pub use crate::recovery::{Recovery, detach};

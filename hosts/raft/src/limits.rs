@@ -45,3 +45,8 @@ impl LogLimits {
         self.message() * 16
     }
 }
+
+/// The name look-ups in flight for one address. Each takes a blocking thread, which the store needs too.
+pub(crate) const MAX_LOOK_UPS_PER_NAME: usize = 8;
+/// How many results of name look-ups are kept. Any process can advertise a name.
+pub(crate) const MAX_REMEMBERED_NAMES: usize = 256;

@@ -21,6 +21,7 @@ use crate::storage::journal_file::JournalFile;
 use crate::storage::lineage::Lineage;
 use crate::storage::origin::Origin;
 use crate::storage::snapshot::{Job, JobResult, Spools};
+use crate::storage::stakes::Stakes;
 use crate::storage::store::Store;
 use crate::{RaftError, Settings, Transport};
 
@@ -93,6 +94,7 @@ impl<R: Runtime, T: Transport> RaftLog<R, T> {
         let mut founding = Founding::default();
         founding.origin = Origin::load(&database)?;
         founding.lineage = Lineage::load(&database)?;
+        founding.stakes = Stakes::load(&database)?;
         let (store, saved) = Store::open(database, settings.member, journal, settings.seed)?;
         let next_tick = runtime.now() + tick;
         let (sender, asks) = mpsc::unbounded_channel();

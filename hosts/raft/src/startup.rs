@@ -50,7 +50,7 @@ impl Startup {
         let Config { member, members, group, listen, security, .. } = &self.config;
         let listen = listen.as_ref().unwrap_or(&self.address);
         let others = members.clone().into_iter().filter(|(other, _)| other != member);
-        let endpoint = Endpoint { platform: self.platform.clone(), security: security.clone() };
+        let endpoint = Endpoint::new(self.platform.clone(), security.clone());
         let own = Hello::of_member(group, *member, &self.address);
         let transport = Tcp::bind_on(endpoint, own, listen, others).await;
         transport.map_err(|error| OpenError::Listen { address: listen.clone(), error })
@@ -84,6 +84,7 @@ impl Startup {
         .with_spools(spools.clone());
         log.founding.requires_all = config.requires_all_founders;
         log.founding.tag = config.recovery_tag;
+        log.founding.is_upkeep = config.is_upkeep;
         let store = BackupSource {
             database: weak,
             path: config.absolute_path(),

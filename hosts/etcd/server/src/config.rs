@@ -28,6 +28,8 @@ pub(crate) struct Config {
     pub(crate) client_urls: Vec<Url>,
     pub(crate) metrics_urls: Vec<Url>,
     pub(crate) has_peer_tls: bool,
+    /// Whether the data directory has the token that the flags give, or that is their default.
+    pub(crate) is_token_confirmed: bool,
     /// The listener for native clients.
     pub(crate) native: Option<ClientListener>,
     pub(crate) max_connections: u32,
@@ -67,6 +69,7 @@ impl Config {
             client_urls: Vec::new(),
             metrics_urls: Vec::new(),
             has_peer_tls: false,
+            is_token_confirmed: false,
             native: None,
             max_connections: u32::MAX,
             max_streams: DEFAULT_MAX_STREAMS,

@@ -16,7 +16,7 @@ pub(crate) const JOINING: &str = "joining";
 /// A marker file that exists after the member has exited as removed or superseded. It tells a service manager not to
 /// restart the member; the server never reads it.
 pub(crate) const REMOVED: &str = "removed";
-/// The file with the cluster token. Format 1 is `1`, a space, the token and a newline. The default token has no file.
+/// The file with the cluster token. Format 1 is `1`, a space, the token and a newline. Without the file, the token is the default.
 const TOKEN: &str = "cluster-token";
 const DEFAULT_TOKEN: &str = "leases";
 /// The name prefix of the temporary directories in which snapshots are made.
@@ -85,8 +85,16 @@ impl DataDir {
     }
 
     pub(crate) fn save_token(&self, token: &str) -> Result<(), String> {
-        let text = (token != DEFAULT_TOKEN).then(|| format!("1 {token}\n"));
-        if self.read(TOKEN)? == text { Ok(()) } else { self.set(TOKEN, text.as_deref()) }
+        if self.has_token(Some(token))? {
+            Ok(())
+        } else {
+            self.set(TOKEN, Some(&format!("1 {token}\n")))
+        }
+    }
+
+    /// Whether the file has this token, or the default one.
+    pub(crate) fn has_token(&self, token: Option<&str>) -> Result<bool, String> {
+        Ok(self.read(TOKEN)?.as_deref().and_then(parse_token) == token.or(Some(DEFAULT_TOKEN)))
     }
 
     /// Removes the snapshot directories that a crash has left behind, which only take space.

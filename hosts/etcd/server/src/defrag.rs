@@ -10,10 +10,10 @@ use lessor_raft::machine::FileSystem;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
-use crate::Failure;
 use crate::config::Config;
-use crate::engine::{Engine, open_failure};
+use crate::engine::Engine;
 use crate::service::{DRAIN_TIMEOUT, Service};
+use crate::{Failure, remedy};
 
 /// The disk space that closing or opening the store may need: a checkpoint, and a new journal.
 const HEADROOM_MIB: u64 = 16;
@@ -47,7 +47,7 @@ pub(crate) async fn run(service: &Service) -> Result<Result<(), String>, Failure
     info!("defragmenting; requests and streams wait until that is done");
     service.set_health(Err(Error::Stopped));
     let replica = engine.node.pause(DRAIN_TIMEOUT).await;
-    engine.stop().await?;
+    engine.stop(&service.config).await?;
 
     let files = config.platform.files();
     let raft = config.raft.clone();
@@ -93,7 +93,7 @@ async fn reopen(stopped: &Engine, config: &Config, replica: &Replica) -> Result<
                 warn!(%error, "cannot reopen the store; will retry");
                 sleep(REOPEN_DELAY).await;
             }
-            opened => return opened.map_err(|error| open_failure(&error)),
+            opened => return opened.map_err(|error| remedy::of_open(&error, config)),
         }
     }
 }

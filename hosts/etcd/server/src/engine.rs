@@ -3,16 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use lessor::backend::BackendError;
 use lessor::driver::{DriverError, Handle};
 use lessor_etcd::{KeyStore, Node, Replica};
 use lessor_raft::machine::{BackupSource, open_on};
-use lessor_raft::{Group, OpenError, RaftError, Remedy};
+use lessor_raft::{Group, OpenError, RaftError};
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
 use crate::config::Config;
-use crate::revision;
+use crate::{remedy, revision};
 
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -107,33 +106,10 @@ impl Engine {
     }
 
     /// Stops the engine. A leader transfers its leadership first.
-    pub(crate) async fn stop(&self) -> Result<(), String> {
+    pub(crate) async fn stop(&self, config: &Config) -> Result<(), String> {
         let Ok(stopped) = timeout(STOP_TIMEOUT, self.handle.stop()).await else {
             return Err(format!("the store did not close within {STOP_TIMEOUT:?}; check the disk"));
         };
-        stopped.map_err(|error| match Rejected::of(&error) {
-            // The recovered cluster has nothing to remove.
-            Some(Rejected::Superseded) => error.to_string(),
-            _ => format!("{error} ({})", advice(Remedy::of(&error))),
-        })
-    }
-}
-
-pub(crate) fn open_failure(error: &OpenError) -> String {
-    // In a data directory only the store has this file name, so a file that looks foreign is truncated or corrupt.
-    let is_foreign = matches!(error, OpenError::Backend(BackendError::Foreign { .. }));
-    format!("{error} ({})", advice(if is_foreign { Remedy::Replace } else { error.remedy() }))
-}
-
-#[expect(clippy::wildcard_enum_match_arm, reason = "the enum is non-exhaustive")]
-fn advice(remedy: Remedy) -> &'static str {
-    match remedy {
-        Remedy::Replace => {
-            "if the other members have a leader, replace this one: remove it from the cluster, start it with an empty \
-            --data-dir, and add it again; otherwise keep its files, and if no member can be recovered, run `lessor-raft restore` on a backup"
-        }
-        Remedy::Reconfigure => "check --name, --data-dir and --initial-cluster",
-        Remedy::Upgrade => "run a newer release",
-        _ => "restart this member once the cause is gone",
+        stopped.map_err(|error| remedy::of_exit(&error, config))
     }
 }

@@ -12,10 +12,9 @@ use lessor_raft::machine::Recovery;
 use lessor_raft::{OpenError, RaftError, Refusal, Roster, is_replacement_id};
 use tracing::{info, warn};
 
-use crate::Failure;
 use crate::config::Config;
 use crate::data_dir::{JOINING, STORE};
-use crate::engine::open_failure;
+use crate::{Failure, remedy};
 
 /// The file with a replacement ID. Format 1 is one line: `1`, the ID and the name, with spaces between them.
 const FILE: &str = "member-id";
@@ -65,19 +64,26 @@ pub(crate) fn explain(config: &Config, error: &OpenError) -> Option<String> {
     let name = &config.own.name;
     let path = config.directory().join(FILE);
     let path = path.display();
+    let store = config.raft.path.display();
     match cause.downcast_ref()? {
-        RaftError::WrongMember { stored, .. } if is_replacement_id(*stored) => Some(format!(
-            "{error}: if it is that of {name:?}, write the line `1 {stored} {name}` to {path}"
-        )),
+        RaftError::WrongMember { stored, configured } if is_replacement_id(*stored) => {
+            Some(format!(
+                "{store}: the store belongs to member {stored}, not {configured}; if it is that of {name:?}, write the line `1 {stored} {name}` to {path}"
+            ))
+        }
         RaftError::NotEmpty if config.raft.joins => Some(format!(
-            "{error}; a restored member needs --initial-cluster-state=new, and only the store in its data directory"
+            "{store}: this store has leases that the other members lack; a restored member needs --initial-cluster-state=new, and only the store in its data directory"
         )),
         _ => None,
     }
 }
 
-/// Fails if a majority of the members have another token.
+/// Fails if a majority of the members have another token. If this member's store has served with its token, their names
+/// lead to another cluster instead.
 pub(crate) async fn check_token(config: &Config, roster: &Roster) -> Result<(), Failure> {
+    if config.is_token_confirmed && roster.committed.0 > 1 {
+        return Ok(());
+    }
     let raft = &config.raft;
     let voters = roster.members.iter().filter(|entry| entry.votes);
     let mut addresses =
@@ -161,13 +167,17 @@ async fn discover(config: &mut Config) -> Result<MemberId, Failure> {
         config.raft.joins = true;
         info!(id = id.0, "not a member of the running cluster; waiting for `member add`");
     }
-    use_actual_ids(config, &replies);
+    // A founder keeps its list, from which the cluster's ID is derived. Its peers' replacements dial it.
+    if config.raft.joins || id != first {
+        use_actual_ids(config, &replies);
+    }
     Ok(id)
 }
 
 async fn ask_others(config: &Config) -> Replies {
     let ask = async |address: &str| {
-        tokio::time::timeout(ASK_TIMEOUT, config.admin(MemberId(0), address).roster()).await?
+        let admin = config.admin(MemberId(0), address);
+        admin.within(ASK_TIMEOUT, admin.roster()).await
     };
     let mut others = config.raft.members.clone();
     others.remove(&config.raft.member);
@@ -241,7 +251,7 @@ fn stored_id(config: &Config, text: &str) -> Result<MemberId, String> {
     match recovery.inspect(&config.raft.path) {
         Ok((_, Some(log))) if log.member == id => Ok(id),
         // A salvage expects damage, and needs no ID from the file.
-        Err(error) if !config.salvages => Err(open_failure(&error)),
+        Err(error) if !config.salvages => Err(remedy::of_open(&error, config)),
         Ok(_) | Err(_) => Err(in_file(format!(
             "the file is corrupt, because {id} is no replacement ID; delete it, and the next start gives its content"
         ))),

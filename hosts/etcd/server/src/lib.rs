@@ -29,6 +29,7 @@ mod monitor;
 mod native;
 #[cfg(not(lessor_sim_no_cli))]
 mod program;
+mod remedy;
 mod renew_deadlines;
 mod revision;
 mod rpc;

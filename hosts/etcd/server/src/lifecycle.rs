@@ -13,9 +13,9 @@ use tracing::{info, warn};
 
 use crate::config::Config;
 use crate::data_dir::{FORCED, JOURNAL, REMOVED, STORE};
-use crate::engine::{Engine, Rejected, open_failure};
+use crate::engine::{Engine, Rejected};
 use crate::service::{Defragmented, Process, STREAM_CLOSE_GRACE, Service};
-use crate::{Failure, defrag, identity, monitor, native};
+use crate::{Failure, defrag, identity, monitor, native, remedy};
 
 /// Runs the server. It opens the data directory, unless another program has `opened` the engine. `accept` serves the
 /// listeners, and ends the server if it returns. `permits` limits the connections of clients in any protocol.
@@ -107,7 +107,7 @@ fn force_new_cluster(config: &Config) -> Result<(), String> {
         Recovery { files: config.platform.files(), min_index, salvages: config.salvages };
     let wrap = |store| KeyStore::new(store, Replica::new());
     let left = recovery.leave_with_backend(&config.raft.path, with_tables, wrap);
-    let left = left.map_err(|error| open_failure(&error))?;
+    let left = left.map_err(|error| remedy::of_open(&error, config))?;
     warn!("{left}");
     Ok(())
 }
@@ -127,20 +127,19 @@ impl Running {
         }
         let engine = Engine::open(&config).await;
         let engine = engine.map_err(|error| {
-            identity::explain(&config, &error)
-                .unwrap_or_else(|| naming_store(&open_failure(&error), &config))
+            identity::explain(&config, &error).unwrap_or_else(|| remedy::of_open(&error, &config))
         })?;
         // The marker is written only now, because a forced start that fails earlier must be repeatable.
         if config.forces_new_cluster
             && let Err(error) = config.data_dir.set(FORCED, Some(""))
         {
-            return Err(engine.stop().await.err().unwrap_or(error).into());
+            return Err(engine.stop(&config).await.err().unwrap_or(error).into());
         }
         let _ = config.data_dir.set(REMOVED, None);
         let status = match engine.group.status().await {
             Ok(status) => status,
             Err(error) => {
-                return Err(engine.stop().await.err().unwrap_or(error.to_string()).into());
+                return Err(engine.stop(&config).await.err().unwrap_or(error.to_string()).into());
             }
         };
         info!(
@@ -180,13 +179,6 @@ impl Running {
             Ok(())
         };
         cleaned.unwrap_or_else(|error| warn!("{error}"));
-        stopped.map_err(|error| naming_store(&error, &service.config).into()).and(ended)
+        stopped.map_err(Failure::from).and(ended)
     }
-}
-
-/// Inserts the store's path into the advice to resume it, so that the command can be pasted into a shell.
-fn naming_store(message: &str, config: &Config) -> String {
-    let path = std::path::absolute(&config.raft.path).unwrap_or_else(|_| config.raft.path.clone());
-    let quoted = path.display().to_string().replace('\'', r"'\''");
-    message.replace("resume STORE`", &format!("resume '{quoted}'`"))
 }

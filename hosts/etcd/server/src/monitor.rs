@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use lessor_etcd::Error;
 use lessor_etcd::proto::etcdserverpb::{Member, MemberListRequest};
-use lessor_raft::MemberState;
+use lessor_raft::{MemberState, Status};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
@@ -105,18 +105,29 @@ async fn probe(service: &Service, engine: &Engine) -> Infallible {
             // Keep the previous health: clients that follow the list could not find a member that was never in it.
             health = service.health();
         }
+        // A rolling replacement goes on once a member is ready, and the next removal needs this member's vote.
+        if health.is_ok() && !votes(service, engine).await {
+            health = Err(Error::Learner);
+        }
         if health.is_ok() && !service.was_healthy() && engine.has_data_dir() {
             note_first_health(&service.config).await;
         }
         match health {
             _ if health == service.health() => {}
             Ok(()) => report_ready(service),
+            Err(Error::Learner) => info!("not ready until this member votes"),
             Err(error) => warn!(%error, "this member cannot serve reads"),
         }
         service.set_health(health);
         service.process.extensions.iter().for_each(|extensions| extensions.run_upkeep());
         sleep(if health.is_ok() { service.config.probe_interval } else { PROBE_INTERVAL }).await;
     }
+}
+
+async fn votes(service: &Service, engine: &Engine) -> bool {
+    let is_voter = |status: Status| status.state == Some(MemberState::Voter);
+    // The saved status may be a probe interval old.
+    is_voter(service.status()) || engine.group.status().await.is_ok_and(is_voter)
 }
 
 /// Saves the token, and removes the `JOINING` marker. The cluster has accepted this member and its token, so later

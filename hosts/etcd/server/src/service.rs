@@ -105,7 +105,10 @@ pub(crate) struct Service {
 impl Service {
     pub(crate) fn new(config: Config, engine: Engine, status: Status, process: Process) -> Self {
         Self {
-            admission: Admission::new(config.max_streams as usize),
+            admission: Admission::new(
+                config.max_streams as usize,
+                config.streams_per_connection as usize,
+            ),
             json_threads: Semaphore::new(knobs::JSON_THREADS.get()),
             config,
             process,
@@ -189,7 +192,7 @@ impl Service {
     /// Lets the calls in flight finish, hands over the leadership, and closes the store.
     pub(crate) async fn stop(&self) -> Result<(), String> {
         let _ = tokio::time::timeout(DRAIN_TIMEOUT, self.drain()).await;
-        self.engine().stop().await
+        self.engine().stop(&self.config).await
     }
 
     /// Closes the connections to new calls, and returns when those in flight have ended and left their queues.

@@ -29,9 +29,3 @@ pub(crate) fn too_large(limit: usize) -> Status {
         "grpc: received message larger than max ({limit} bytes); send less at a time"
     ))
 }
-
-/// Counts a call that a limit refuses.
-pub(crate) fn refuse(status: Status) -> Status {
-    metrics::counter!("lessor_server_calls_refused_total").increment(1);
-    status
-}

@@ -34,8 +34,8 @@ impl Group {
             _ => Security::None,
         };
         let ask = async |(_, address): &(String, String)| {
-            let roster = Admin::roster_at(&security, &args.group, address);
-            timeout(STATUS_TIMEOUT, roster).await.ok()?.ok()
+            let admin = Admin::new(&security, &args.group, MemberId(0), address);
+            admin.within(STATUS_TIMEOUT, admin.roster()).await.ok()
         };
         let mut rosters = join_all(args.members.iter().map(ask)).await;
         let prevailing = Roster::prevailing(rosters.iter().flatten()).cloned();
@@ -70,12 +70,11 @@ impl Group {
     pub(crate) async fn statuses(&self) -> Vec<Found> {
         let mut found = Vec::new();
         for (id, address, admin) in &self.members {
-            let status = match timeout(STATUS_TIMEOUT, admin.status()).await {
+            let status = match admin.within(STATUS_TIMEOUT, admin.status()).await {
                 _ if self.foreign.contains(address) => {
                     Err("a member of another group responds here".to_owned())
                 }
-                Ok(status) => status.map_err(|error| error.to_string()),
-                Err(_) => Err("timed out".to_owned()),
+                status => status.map_err(|error| error.to_string()),
             };
             found.push((*id, address.clone(), status));
         }

@@ -4,12 +4,13 @@ use lessor::MemberId;
 use raft::eraftpb::{Message, MessageType};
 
 use super::Peer;
-use super::verdict::Relation;
+use super::verdict::{Relation, Side};
 use crate::RaftError;
-use crate::codec::{self, Card, Control, Envelope, PROTOCOL};
+use crate::codec::{self, CARD_PROTOCOL, Card, Control, Envelope};
 use crate::directory::{Directory, Record};
 use crate::identity::{Standing, Stores};
 use crate::storage::lineage::Lineage;
+use crate::storage::stakes::Stake;
 
 /// A fence is gossip of a removal at this index, which no log reaches.
 const FENCE_INDEX: u64 = u64::MAX;
@@ -22,7 +23,12 @@ impl Peer {
     ) -> Result<(), RaftError> {
         let is_meant =
             fence.stores.by_member.get(&self.settings.member.0) == Some(&self.own_store());
-        self.meet(from, Relation::Newer, Standing::Serving, is_meant && self.voters().votes(from.0))
+        let other = Side { standing: Standing::Serving, stake: Stake::Nothing };
+        let mut encounter = self.encounter(Relation::Newer, other);
+        encounter.own.stake = self.stakes.without(from.0);
+        encounter.is_dialled = is_meant && self.voters().votes(from.0);
+        encounter.is_contested = encounter.is_dialled;
+        self.meet(from, encounter)
     }
 
     /// Returns the fence that stops a peer of the older group and of a protocol before 7. The peer gets one only if its
@@ -34,7 +40,7 @@ impl Peer {
         card: &Card,
         relation: Option<Relation>,
     ) -> Option<Vec<u8>> {
-        if envelope.protocol >= PROTOCOL || relation != Some(Relation::Older) {
+        if envelope.protocol >= CARD_PROTOCOL || relation != Some(Relation::Older) {
             return None;
         }
         let own = self.settings.member.0;
@@ -53,7 +59,7 @@ pub(super) fn is_fence(envelope: &Envelope) -> bool {
 /// Infers the card of a peer before protocol 7. Only a leader's heartbeat shows that the peer's group serves.
 pub(super) fn infer_card(envelope: &Envelope) -> Option<Card> {
     let standing = match &envelope.message {
-        _ if envelope.protocol >= PROTOCOL => return None,
+        _ if envelope.protocol >= CARD_PROTOCOL => return None,
         _ if !envelope.stores.has_entries => Standing::Empty,
         Some(message) if message.msg_type == MessageType::MsgHeartbeat => Standing::Serving,
         _ => Standing::Starting,

@@ -50,11 +50,11 @@ impl Contacts {
         self.0.entry(member).or_default().last_notice.replace(now) != Some(now)
     }
 
-    pub(super) fn warn(&mut self, now: Tick, member: u64, reason: &'static str) {
-        let due = self.0.entry(member).or_default().warnings.entry(reason).or_default();
+    pub(super) fn warn(&mut self, now: Tick, member: u64, warning: &'static str) {
+        let due = self.0.entry(member).or_default().warnings.entry(warning).or_default();
         if *due <= now {
             *due = now + WARNING_INTERVAL;
-            warn!(member, "ignoring a process with a member's ID: {reason}");
+            warn!(member, "{warning}");
         }
     }
 

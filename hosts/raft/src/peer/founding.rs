@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use lessor::Command;
 use raft::eraftpb::Message;
 use tracing::warn;
 
@@ -9,12 +10,17 @@ use super::Peer;
 use super::bootstrap::INITIAL_BASE;
 use crate::storage::lineage::Lineage;
 use crate::storage::origin::Origin;
+use crate::storage::stakes::Stakes;
 
 /// How a member's group begins.
 #[derive(Default)]
 pub(crate) struct Founding {
     pub(crate) origin: Option<Origin>,
     pub(crate) lineage: Lineage,
+    /// The stakes as they were read from the store.
+    pub(crate) stakes: Option<Stakes>,
+    /// See [`Config::is_upkeep`](crate::Config::is_upkeep).
+    pub(crate) is_upkeep: Option<fn(&Command) -> bool>,
     /// See [`Config::recovery_tag`](crate::Config::recovery_tag).
     pub(crate) tag: u64,
     /// Whether this process has met an older group, on an earlier release, that was serving or had started first.
@@ -57,11 +63,13 @@ impl Peer {
         }
     }
 
-    /// A store that was just recovered gives its old group two election timeouts to show that it still serves.
+    /// A member that founds a group alone may have been recovered by mistake, or have lost its store. So its first
+    /// campaign comes after the longest election timeout, which gives its old group the time to object.
     pub(super) fn listens_for_old_group(&self) -> bool {
+        let first = self.founding.origin.map_or(INITIAL_BASE.0, |origin| origin.index);
         self.now < 2 * self.election_timeout()
-            && !self.needs_all_founders()
-            && self.founding.origin.is_some_and(|origin| origin.index == self.node.store().last())
+            && self.other_voters().next().is_none()
+            && self.node.store().last() == first
     }
 
     fn other_voters(&self) -> impl Iterator<Item = u64> {

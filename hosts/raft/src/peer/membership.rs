@@ -11,7 +11,7 @@ use tracing::warn;
 use super::leadership::{Leader, role};
 use super::replication::matched;
 use super::{Output, Peer, Tick};
-use crate::codec::{self, Control};
+use crate::codec::{self, Control, Notice};
 use crate::directory::Record;
 use crate::group::Flush;
 use crate::storage::disk::Voters;
@@ -178,12 +178,20 @@ impl Peer {
         // Before its first snapshot a learner knows only the directory, and a removed one may know no member to ask.
         targets.extend(self.directory.iter().map(|(member, ..)| member));
         targets.remove(&own);
-        let address = self.contacts.address(own).map(str::to_owned);
-        let gossip = Control::Gossip { address, directory: self.directory.clone() };
-        let message = codec::encode_with_card(&self.outbox.stores, Some(&gossip), &self.card(None));
         for to in targets {
-            self.outbox.push(Output::Send(MemberId(to), message.clone()));
+            self.outbox.push(Output::Send(MemberId(to), self.encode_gossip(to, None)));
         }
+    }
+
+    pub(super) fn encode_gossip(&self, to: u64, notice: Option<Notice>) -> Vec<u8> {
+        let address = self.contacts.address(self.node.raft.id).map(str::to_owned);
+        let gossip = Control::Gossip { address, directory: self.directory.clone() };
+        codec::encode_gossip(
+            &self.outbox.stores,
+            &gossip,
+            &self.card(notice),
+            &self.stakes.claim(to),
+        )
     }
 
     pub(super) fn disconnect_removed(&mut self) {

@@ -24,6 +24,7 @@ use self::replication::{matched, visible_commit};
 pub use self::saved_log::SavedLog;
 use self::snapshot_receiver::SnapshotReceiver;
 use self::snapshot_sender::SnapshotSender;
+use self::stakes::StakeTracker;
 use crate::codec::{self, Chunk, Control, Envelope};
 use crate::directory::Directory;
 use crate::knobs;
@@ -38,6 +39,7 @@ mod bootstrap;
 mod compat;
 mod contacts;
 mod election;
+mod encounter;
 mod founding;
 mod inspection;
 mod leadership;
@@ -48,6 +50,7 @@ mod replication;
 mod saved_log;
 mod snapshot_receiver;
 mod snapshot_sender;
+mod stakes;
 #[cfg(test)]
 mod tests;
 mod verdict;
@@ -75,6 +78,7 @@ pub(crate) struct Peer {
     outbox: Outbox,
     contacts: Contacts,
     admission: Admission,
+    stakes: StakeTracker,
     next_gossip: Tick,
     directory: Directory,
     /// The batch with the current configuration.
@@ -105,6 +109,7 @@ impl Peer {
         let mut saved =
             saved.map_or_else(|| bootstrap(&settings, &founding, applied, &mut batch), Ok)?;
         let first_event = reconcile(&mut saved, applied, &mut batch)?;
+        let mut stakes = stakes::at_start(&founding, &saved);
         let Saved { base, entries, mut hard_state, voters, mut stores, directory, .. } = saved;
         let last = base.0 + entries.len() as u64;
         if applied.0 > last {
@@ -112,8 +117,10 @@ impl Peer {
         }
         let mut random = ChaCha8Rng::seed_from_u64(settings.seed);
         stores.has_entries = last > INITIAL_BASE.0;
-        stores.open(settings.member.0, random.next_u32());
+        stakes.start = random.next_u32();
+        stores.open(settings.member.0, stakes.start);
         batch.stores = Some(stores.clone());
+        batch.stakes = Some(stakes.clone());
         hard_state.commit = hard_state.commit.max(applied.0).max(base.0).max(voters.at);
         let config = raft::Config {
             id: settings.member.0,
@@ -147,6 +154,7 @@ impl Peer {
             outbox: Outbox::new(stores),
             contacts: Contacts::default(),
             admission: Admission::default(),
+            stakes: StakeTracker::new(stakes),
             next_gossip: 0,
             directory: directory.clone(),
             voters_batch: 0,
@@ -353,6 +361,7 @@ impl Peer {
     pub(crate) fn propose(&mut self, proposal: &Proposal) {
         if let Some(leader) = self.leader.as_mut().filter(|leader| leader.term == proposal.term.0) {
             leader.propose(codec::to_postcard(proposal));
+            self.stake_command(&proposal.command);
         }
     }
 
@@ -458,7 +467,7 @@ impl Peer {
                 self.contacts.warn(
                     self.now,
                     message.from,
-                    "it has entries that the group has lost; replace it",
+                    "ignoring a member: it has entries that the group has lost; replace it",
                 );
             }
             (Type::MsgAppendResponse | Type::MsgHeartbeatResponse, Some(leader)) => {
@@ -559,6 +568,7 @@ impl Peer {
             self.node.mut_store().restore(snapshot);
             self.persistence.write().restore(snapshot);
             self.persistence.defer().restored = Some(snapshot.index);
+            self.stake_entries(&[]);
         }
         let entries = ready.take_entries();
         if entries.iter().any(|entry| entry.entry_type != EntryType::EntryNormal) {
@@ -566,6 +576,7 @@ impl Peer {
             self.persistence.write().hard_state = Some(self.node.raft.hard_state());
         }
         if !entries.is_empty() {
+            self.stake_entries(&entries);
             self.node.mut_store().append(&entries);
             self.persistence.write().append(entries);
         }

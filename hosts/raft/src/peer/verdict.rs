@@ -1,14 +1,24 @@
 //! What a member does about a process that it has refused. docs/internals/raft.md has the same table, under "Who meets whom".
 
 use crate::identity::Standing;
+use crate::storage::stakes::Stake;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Encounter {
-    pub(super) own: Standing,
-    pub(super) other: Standing,
+    pub(super) own: Side,
+    pub(super) other: Side,
     pub(super) relation: Relation,
     /// Whether this member has dialled one of its voters, and reached that process instead.
-    pub(super) is_in_peers_place: bool,
+    pub(super) is_dialled: bool,
+    /// Whether the newer of the two advertises the address of a member of the older group. Only then do they compete
+    /// for the same clients: a wrong name look-up does not change what a process advertises.
+    pub(super) is_contested: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Side {
+    pub(super) standing: Standing,
+    pub(super) stake: Stake,
 }
 
 /// How the other process's group relates to this member.
@@ -31,29 +41,31 @@ pub(super) enum Verdict {
     Warn,
     /// The member takes no part in elections while the encounter lasts.
     Wait,
-    /// The member waits, and stops unless its own group turns out to serve.
+    /// The member steps down and waits, and stops if the verdict stands for a while.
     Yield,
     /// The member stops if so many voters refuse it that it has no quorum.
     Count,
     Stop,
 }
 
-pub(super) fn decide(Encounter { own, other, relation, is_in_peers_place }: Encounter) -> Verdict {
-    use Relation::{Namesake, Newer, Older, Own, Unrelated};
-    use Standing::{Electing, Empty, Founding, Leaderless, Serving, Starting};
-    match (own, relation, other) {
-        (Founding | Starting, Older, Serving) => Verdict::Yield,
-        (Founding | Starting, Older, Electing) => Verdict::Wait,
-        _ if !is_in_peers_place => Verdict::Warn,
-        (Empty, Unrelated, Empty) => Verdict::Count,
-        (Empty, _, _) => Verdict::Stop,
+pub(super) fn decide(encounter: Encounter) -> Verdict {
+    use Relation::{Newer, Older, Own, Unrelated};
+    use Standing::{Electing, Empty, Founding, Serving};
+    let Encounter { own, other, relation, is_dialled, is_contested } = encounter;
+    let serves = own.standing >= Electing;
+    let has_no_stake = own.stake == Stake::Nothing;
+    match (own.standing, relation, other.standing) {
+        (Empty, Unrelated, Empty) if is_dialled => Verdict::Count,
+        (Empty, _, _) if is_dialled || is_contested => Verdict::Stop,
         (_, _, Empty) => Verdict::Warn,
-        (_, Own, _) | (Founding, _, Founding) | (Founding | Starting, Namesake | Unrelated, _) => {
-            Verdict::Count
-        }
-        (Founding | Starting | Leaderless, Newer, Starting | Leaderless | Electing | Serving) => {
-            Verdict::Yield
-        }
+        (_, Own, _) | (Founding, _, Founding) if is_dialled => Verdict::Count,
+        _ if !is_contested => Verdict::Warn,
+        (_, Older, Serving) if has_no_stake => Verdict::Yield,
+        (_, Older, Electing | Serving) if !serves => Verdict::Wait,
+        (_, Newer, _) if other.stake > own.stake => Verdict::Yield,
+        (_, Newer, Founding) => Verdict::Warn,
+        (_, Newer, _) if !serves && has_no_stake => Verdict::Yield,
+        (_, Newer, _) if !serves => Verdict::Wait,
         _ => Verdict::Warn,
     }
 }
@@ -61,30 +73,59 @@ pub(super) fn decide(Encounter { own, other, relation, is_in_peers_place }: Enco
 #[cfg(test)]
 mod tests {
     use super::Relation::*;
+    use super::Stake::*;
     use super::Standing::*;
     use super::*;
 
-    const STANDINGS: [Standing; 6] = [Empty, Founding, Starting, Leaderless, Electing, Serving];
+    /// Every state of a member that has data.
+    fn sides() -> impl Iterator<Item = Side> {
+        let with_stakes =
+            |standing| [Nothing, Writes, Chosen].map(|stake| Side { standing, stake });
+        [Founding, Starting, Leaderless, Electing, Serving].into_iter().flat_map(with_stakes)
+    }
 
-    fn verdict(own: Standing, relation: Relation, other: Standing) -> Verdict {
-        decide(Encounter { own, other, relation, is_in_peers_place: true })
+    fn pairs() -> impl Iterator<Item = (Side, Side)> {
+        sides().flat_map(|own| sides().map(move |other| (own, other)))
+    }
+
+    fn verdict(own: Side, relation: Relation, other: Side, is_contested: bool) -> Verdict {
+        decide(Encounter { own, other, relation, is_dialled: true, is_contested })
     }
 
     #[test]
-    fn no_other_group_stops_a_serving_member() {
-        for other in STANDINGS {
+    fn wrong_names_stop_no_group() {
+        for (own, other) in pairs().filter(|(own, _)| own.standing != Founding) {
             for relation in [Older, Newer, Namesake, Unrelated] {
-                assert_eq!(verdict(Serving, relation, other), Verdict::Warn);
-                assert_eq!(verdict(Electing, relation, other), Verdict::Warn);
+                assert_eq!(verdict(own, relation, other, false), Verdict::Warn);
             }
         }
     }
 
     #[test]
-    fn one_of_two_related_groups_yields() {
-        for (old, old_yields) in [(Starting, true), (Leaderless, true), (Serving, false)] {
-            assert_eq!(verdict(old, Newer, Starting) == Verdict::Yield, old_yields);
-            assert_eq!(verdict(Starting, Older, old) == Verdict::Yield, !old_yields);
+    fn writes_stop_only_for_a_higher_stake() {
+        for (own, other) in pairs().filter(|(own, _)| own.stake > Nothing) {
+            assert_ne!(verdict(own, Older, other, true), Verdict::Yield);
+            let yields = verdict(own, Newer, other, true) == Verdict::Yield;
+            assert!(!yields || other.stake > own.stake, "{own:?} yields to {other:?}");
+        }
+    }
+
+    #[test]
+    fn a_starting_member_does_not_serve_beside_its_rival() {
+        for (own, other) in
+            pairs().filter(|(own, it)| own.standing < Electing && it.standing == Serving)
+        {
+            for relation in [Older, Newer] {
+                assert_ne!(verdict(own, relation, other, true), Verdict::Warn);
+            }
+        }
+    }
+
+    #[test]
+    fn at_most_one_of_two_rivals_yields() {
+        for (old, new) in pairs() {
+            let verdicts = [verdict(old, Newer, new, true), verdict(new, Older, old, true)];
+            assert_ne!(verdicts, [Verdict::Yield; 2], "{old:?} and {new:?}");
         }
     }
 }

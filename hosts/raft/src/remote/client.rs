@@ -88,7 +88,7 @@ fn reasons(errors: &[(String, io::Error)]) -> String {
 ///
 /// # Errors
 ///
-/// If every address has failed once, which takes at most 2 s.
+/// If every address has failed once, which takes at most 2 s after its name look-up.
 ///
 /// # Panics
 ///
@@ -130,7 +130,7 @@ pub fn start_client(
     let ClientConfig { addresses, group, security, request_timeout } = config;
     let (proxy, handle) = Proxy::new(simulated);
     let (events, inbox) = mpsc::channel(knobs::UNREAD_REPLIES.get());
-    let endpoint = Endpoint { platform: platform.clone(), security };
+    let endpoint = Endpoint::new(platform.clone(), security);
     let hello = protocol::hello(group.as_deref());
     let link = |(position, address)| {
         let hello = hello.clone();

@@ -12,7 +12,7 @@ use super::protocol::{self, Reply, View};
 use crate::knobs;
 use crate::limits::MAX_HANDSHAKE_BYTES;
 use crate::transport::frame::Connection;
-use crate::transport::handshake::{Endpoint, HANDSHAKE_TIMEOUT};
+use crate::transport::handshake::{Endpoint, HANDSHAKE_TIMEOUT, Resolved};
 use crate::transport::platform::timeout;
 
 const MIN_BACKOFF: Duration = Duration::from_millis(50);
@@ -57,7 +57,7 @@ impl Link {
         let platform = &*self.endpoint.platform;
         let mut backoff = MIN_BACKOFF;
         loop {
-            let error = match timeout(platform, HANDSHAKE_TIMEOUT, self.connect()).await.flatten() {
+            let error = match self.connect().await {
                 Ok((connection, member, view)) => {
                     backoff = MIN_BACKOFF;
                     self.exchange(connection, member, view).await
@@ -71,7 +71,12 @@ impl Link {
     }
 
     async fn connect(&self) -> io::Result<(Connection, MemberId, View)> {
-        let mut connection = self.endpoint.dial(&self.address).await.map_err(classify_tls)?;
+        let address = self.endpoint.resolve(&self.address).await?;
+        timeout(&*self.endpoint.platform, HANDSHAKE_TIMEOUT, self.handshake(&address)).await?
+    }
+
+    async fn handshake(&self, address: &Resolved<'_>) -> io::Result<(Connection, MemberId, View)> {
+        let mut connection = self.endpoint.dial(address).await.map_err(classify_tls)?;
         // If the member has hung up, its TLS alert may still be readable.
         let _ = connection.writer.send(&self.hello).await;
         let kind = match connection.reader.read(MAX_HANDSHAKE_BYTES).await {

@@ -60,7 +60,7 @@ impl ClientServer {
     ) -> Arc<Self> {
         let (view, view_changed, handshakes, has_client) = Default::default();
         let group = group.to_owned();
-        let endpoint = Endpoint { platform, security };
+        let endpoint = Endpoint::new(platform, security);
         Arc::new(Self {
             member,
             group,

@@ -28,6 +28,7 @@ use super::journal::{self, Label, ReadError};
 use super::journal_file::JournalFile;
 use super::lineage::Lineage;
 use super::origin::Origin;
+use super::stakes::Stakes;
 use crate::RaftError;
 use crate::codec::{to_postcard, to_protobuf};
 use crate::directory::Directory;
@@ -71,6 +72,7 @@ pub(crate) struct Batch {
     pub(crate) stores: Option<Stores>,
     pub(crate) directory: Option<Directory>,
     pub(crate) lineage: Option<Lineage>,
+    pub(crate) stakes: Option<Stakes>,
     /// Compacts all entries up to this one.
     pub(crate) base: Option<(u64, u64)>,
     /// `Some(None)` deletes the key.
@@ -128,6 +130,7 @@ impl Batch {
             stores: None,
             directory: None,
             lineage: None,
+            stakes: None,
             is_optional: _,
             base: None,
             installing: None,
@@ -176,12 +179,16 @@ pub(crate) fn lift_bar(database: &Database) -> Result<bool, RaftError> {
         return Err(RaftError::barred(why));
     }
     let mut stores: Stores = required(&meta, "stores", record)?;
-    stores.outdate_copies(required(&meta, "member", number)?);
+    let member = required(&meta, "member", number)?;
+    stores.outdate_copies(member);
+    let others = stores.by_member.keys().copied().filter(|other| *other != member);
+    let own = stores.by_member.get(&member).copied().unwrap_or_default();
+    let stakes = Stakes::resumed(own, others);
     commit(database, |write| {
         let mut meta = write.open_table(META)?;
         meta.remove("refused")?;
         meta.insert("stores", &*to_postcard(&stores))?;
-        Ok(())
+        stakes.save(write)
     })?;
     Ok(true)
 }
@@ -196,6 +203,7 @@ pub(crate) fn save(
     commit(database, |write| {
         write_meta(write, member, batch, journal)?;
         batch.lineage.iter().try_for_each(|lineage| lineage.save(write))?;
+        batch.stakes.iter().try_for_each(|stakes| stakes.save(write))?;
         write_entries(write, batch)
     })
 }

@@ -67,6 +67,12 @@ impl Lineage {
 mod tests {
     use super::*;
 
+    impl Lineage {
+        pub(crate) fn recovered_from(stores: &Stores) -> Self {
+            Self { ancestors: stores.ids().collect(), founded_at: 1, parent: None }
+        }
+    }
+
     #[test]
     fn format_1() {
         let lineage: Lineage =

@@ -14,6 +14,7 @@ pub(crate) mod origin;
 mod row;
 pub(crate) mod snapshot;
 pub(crate) mod spool;
+pub(crate) mod stakes;
 pub(crate) mod store;
 #[cfg(test)]
 mod tests;

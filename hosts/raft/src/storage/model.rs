@@ -4,6 +4,7 @@ use lessor::MemberId;
 use raft::eraftpb::{Entry, HardState, SnapshotMetadata};
 
 use super::disk::{Batch, Saved, Voters};
+use super::stakes::Stakes;
 use crate::directory::Directory;
 use crate::identity::Stores;
 
@@ -17,6 +18,7 @@ pub(crate) struct Model {
     stores: Option<Stores>,
     directory: Directory,
     installing: Option<SnapshotMetadata>,
+    pub(crate) stakes: Option<Stakes>,
 }
 
 impl Model {
@@ -31,6 +33,7 @@ impl Model {
         replace(&mut self.directory, batch.directory.as_ref());
         replace(&mut self.installing, batch.installing.as_ref());
         self.stores = batch.stores.clone().or(self.stores.take());
+        self.stakes = batch.stakes.clone().or(self.stakes.take());
     }
 
     pub(crate) fn last(&self) -> u64 {
@@ -43,7 +46,7 @@ impl Model {
     }
 
     pub(crate) fn load(&self, member: MemberId) -> Option<Saved> {
-        let Self { base, entries, hard_state, voters, stores, directory, installing } =
+        let Self { base, entries, hard_state, voters, stores, directory, installing, .. } =
             self.clone();
         Some(Saved {
             member,
@@ -64,7 +67,16 @@ impl Model {
 impl From<Saved> for Model {
     fn from(saved: Saved) -> Self {
         let Saved { base, entries, hard_state, voters, stores, directory, installing, .. } = saved;
-        Self { base, entries, hard_state, voters, stores: Some(stores), directory, installing }
+        Self {
+            base,
+            entries,
+            hard_state,
+            voters,
+            stores: Some(stores),
+            directory,
+            installing,
+            stakes: None,
+        }
     }
 }
 

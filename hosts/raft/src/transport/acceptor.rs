@@ -12,7 +12,7 @@ use tracing::warn;
 
 use super::admission::{Admission, Class, Slot};
 use super::frame::Connection;
-use super::handshake::{Callee, Endpoint, Hello};
+use super::handshake::{ANY_MEMBER, Callee, Endpoint, Hello};
 use super::platform::{Listener, Stream, Task};
 use super::rpc::server::{self, Service};
 use crate::knobs;
@@ -103,7 +103,12 @@ impl Acceptor {
         let Connection { mut reader, mut writer } = connection;
         let recv_loop = async {
             let address = Arc::<str>::from(&*hello.address);
-            let mut next = Ok(Inbound::Address(hello.address.clone()));
+            // A sender that takes this member for another is not to be dialled.
+            let mut next = if hello.to == ANY_MEMBER {
+                reader.next().await.map(|message| Inbound::Message(message, address.clone()))
+            } else {
+                Ok(Inbound::Address(hello.address.clone()))
+            };
             while let Ok(inbound) = next
                 && self.inbox.send((hello.from, inbound)).await.is_ok()
             {

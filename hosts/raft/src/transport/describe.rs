@@ -85,14 +85,17 @@ pub fn describe_message(bytes: &[u8]) -> String {
     let Some(Envelope { control, card, message, .. }) = codec::decode(bytes) else {
         return malformed(bytes);
     };
-    match (message.as_ref().map(raft_message), control.as_ref().map(control_message)) {
+    let control = match card.and_then(|card| card.notice) {
+        Some(Notice::Refusal(_)) => Some("refusal of the receiver's store".to_owned()),
+        Some(Notice::Rival(_)) => {
+            Some("notice of a later start of the receiver's store".to_owned())
+        }
+        None => control.as_ref().map(control_message),
+    };
+    match (message.as_ref().map(raft_message), control) {
         (Some(message), Some(control)) => format!("{message}, with {control}"),
         (Some(text), None) | (None, Some(text)) => text,
-        (None, None) => match card.and_then(|card| card.notice) {
-            Some(Notice::Refusal(_)) => "refusal of the receiver's store".to_owned(),
-            Some(Notice::Rival(_)) => "notice of a later start of the receiver's store".to_owned(),
-            None => "store identities".to_owned(),
-        },
+        (None, None) => "store identities".to_owned(),
     }
 }
 

@@ -9,7 +9,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use lessor::MemberId;
 
 use super::frame::Connection;
-use super::handshake::{Callee, Endpoint, HANDSHAKE_TIMEOUT, Hello, Refusal};
+use super::handshake::{ANY_MEMBER, Callee, Endpoint, HANDSHAKE_TIMEOUT, Hello, Refusal};
 use super::platform::timeout;
 use crate::lock;
 
@@ -23,8 +23,15 @@ pub(super) struct Dialer {
     pub(super) own: Hello,
     addresses: Mutex<BTreeMap<MemberId, BTreeMap<Source, String>>>,
     stores: Mutex<BTreeMap<MemberId, Callee>>,
-    /// For each member that cannot be reached, an address of it at which a process with another store responds.
-    occupied: Mutex<BTreeMap<MemberId, String>>,
+    /// For each member that cannot be reached, another process that responds at one of its addresses.
+    occupied: Mutex<BTreeMap<MemberId, Occupant>>,
+}
+
+#[derive(Clone)]
+pub(super) struct Occupant {
+    pub(super) address: String,
+    /// The member's ID if the process has it too, and otherwise [`ANY_MEMBER`].
+    pub(super) id: MemberId,
 }
 
 /// Where an address is from, in the order in which they are dialled. The handshake verifies who responds.
@@ -62,7 +69,7 @@ impl Dialer {
         lock(&self.stores).contains_key(&member)
     }
 
-    pub(super) fn occupied_address(&self, member: MemberId) -> Option<String> {
+    pub(super) fn occupant(&self, member: MemberId) -> Option<Occupant> {
         lock(&self.occupied).get(&member).cloned()
     }
 
@@ -113,9 +120,14 @@ impl Dialer {
 
     fn track_occupant(&self, member: MemberId, address: &str, error: Option<&io::Error>) {
         let mut occupied = lock(&self.occupied);
-        if error.and_then(Refusal::of).is_some_and(Refusal::is_other_store) {
-            occupied.insert(member, address.to_owned());
-        } else if error.is_none() || occupied.get(&member).is_some_and(|it| it == address) {
+        let id = match error.and_then(Refusal::of) {
+            Some(refusal) if refusal.is_other_store() => Some(member),
+            Some(refusal) if refusal.is_other_member() => Some(ANY_MEMBER),
+            _ => None,
+        };
+        if let Some(id) = id {
+            occupied.insert(member, Occupant { address: address.to_owned(), id });
+        } else if error.is_none() || occupied.get(&member).is_some_and(|it| it.address == address) {
             occupied.remove(&member);
         }
     }

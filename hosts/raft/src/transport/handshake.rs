@@ -10,6 +10,7 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 
 use super::frame::Connection;
 use super::platform::{Platform, Stream, timeout};
+use super::resolver::Resolver;
 use crate::codec::{OLDEST_PROTOCOL, PROTOCOL, to_postcard};
 use crate::limits::MAX_HANDSHAKE_BYTES;
 
@@ -17,10 +18,13 @@ const MAGIC: &[u8] = b"lessor-raft\0";
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The delay before each retry of a handshake that the peer cut off.
 const RETRY_DELAYS_MS: [u64; 5] = [5, 10, 20, 40, 80];
-/// The beginnings of three refusals. Callers match them, so they are part of the protocol.
+/// The beginnings of four refusals. Callers match them, so they are part of the protocol.
 const OTHER_PROTOCOL: &str = "protocol ";
 const OTHER_GROUP: &str = "this is a member of the group ";
 const OTHER_STORE: &str = "another store ";
+const OTHER_MEMBER: &str = "this is member ";
+/// The receiver's ID in a handshake that is meant for whichever member is at the address.
+pub(super) const ANY_MEMBER: MemberId = MemberId(0);
 
 /// A member's reason for refusing a connection. It comes inside an [`io::Error`].
 #[derive(Clone, Debug, thiserror::Error)]
@@ -49,6 +53,10 @@ impl Refusal {
     pub(super) fn is_other_store(&self) -> bool {
         self.0.starts_with(OTHER_STORE)
     }
+
+    pub(super) fn is_other_member(&self) -> bool {
+        self.0.starts_with(OTHER_MEMBER)
+    }
 }
 
 /// Who may use a port: as a member or administrator, or on a [listener for clients](crate::ClientListener) as a client.
@@ -70,8 +78,8 @@ pub(crate) struct Hello {
     group: String,
     /// The sender's ID, or 0 for an admin client.
     pub(super) from: MemberId,
-    /// The receiver's ID. From protocol 6 on, an admin client may give 0 for any member.
-    to: MemberId,
+    /// The receiver's ID. From protocol 6 on an admin client may give [`ANY_MEMBER`], and from 8 on so may gossip.
+    pub(super) to: MemberId,
     /// Where peers reach the sender.
     pub(super) address: String,
     /// Whether calls follow, instead of Raft messages.
@@ -151,9 +159,9 @@ impl Hello {
                 hello.group
             ));
         }
-        if hello.to != *own && !(hello.is_admin() && hello.to == MemberId(0)) {
+        if hello.to != *own && !(hello.to == ANY_MEMBER && (hello.is_admin() || !hello.is_rpc)) {
             return Err(format!(
-                "this is member {own}, not member {}; check the addresses",
+                "{OTHER_MEMBER}{own}, not member {}; check the addresses",
                 hello.to
             ));
         }
@@ -186,14 +194,39 @@ impl fmt::Display for Hello {
 #[derive(Clone)]
 pub(crate) struct Endpoint {
     pub(crate) platform: Arc<dyn Platform>,
-    pub(crate) security: Security,
+    security: Security,
+    resolver: Arc<Resolver>,
+}
+
+/// An address whose host name has been looked up.
+pub(crate) struct Resolved<'a> {
+    #[cfg_attr(
+        not(feature = "tls"),
+        expect(dead_code, reason = "a certificate must have the name")
+    )]
+    name: &'a str,
+    addresses: Vec<String>,
 }
 
 impl Endpoint {
+    pub(crate) fn new(platform: Arc<dyn Platform>, security: Security) -> Self {
+        Self { platform, security, resolver: Arc::default() }
+    }
+
+    pub(crate) fn with_resolver(self, resolver: Arc<Resolver>) -> Self {
+        Self { resolver, ..self }
+    }
+
+    /// Looks up the host name. No timeout of a handshake may include this.
+    pub(crate) async fn resolve<'a>(&self, name: &'a str) -> io::Result<Resolved<'a>> {
+        Ok(Resolved { name, addresses: self.resolver.resolve(&*self.platform, name).await? })
+    }
+
     /// Connects, and retries a handshake that ends without a reply: until the first byte arrives, a flooded peer cannot
     /// distinguish the connection from the silent connections that it evicts. No call has been sent yet, so this is
     /// safe.
     pub(crate) async fn connect(&self, address: &str, hello: &Hello) -> io::Result<Connection> {
+        let address = &self.resolve(address).await?;
         for delay in RETRY_DELAYS_MS.map(Duration::from_millis) {
             match self.connect_once(address, hello).await {
                 Err(error) if is_hang_up(&error) => self.platform.sleep(delay).await,
@@ -204,12 +237,19 @@ impl Endpoint {
     }
 
     /// Opens a connection, with TLS if configured.
-    pub(crate) async fn dial(&self, address: &str) -> io::Result<Connection> {
-        let stream = self.platform.connect(address).await?;
+    pub(crate) async fn dial(&self, address: &Resolved<'_>) -> io::Result<Connection> {
+        let mut stream = Err(io::Error::other("the name has no address"));
+        for candidate in &address.addresses {
+            stream = self.platform.connect(candidate).await;
+            if stream.is_ok() {
+                break;
+            }
+        }
+        let stream = stream?;
         let stream = match &self.security {
             Security::None => stream,
             #[cfg(feature = "tls")]
-            Security::Tls(tls) => tls.connect(stream, address).await?,
+            Security::Tls(tls) => tls.connect(stream, address.name).await?,
         };
         Ok(Connection::new(self.platform.clone(), stream))
     }
@@ -224,7 +264,7 @@ impl Endpoint {
         Ok(Connection::new(self.platform.clone(), stream))
     }
 
-    async fn connect_once(&self, address: &str, hello: &Hello) -> io::Result<Connection> {
+    async fn connect_once(&self, address: &Resolved<'_>, hello: &Hello) -> io::Result<Connection> {
         let handshake = async {
             let mut connection = self.dial(address).await?;
             connection.writer.send(&hello.encode()).await?;

@@ -15,6 +15,7 @@ mod outsiders;
 pub(crate) mod pem;
 pub(crate) mod platform;
 pub(crate) mod port;
+pub(crate) mod resolver;
 pub(crate) mod rpc;
 pub(crate) mod tcp;
 #[cfg(test)]

@@ -15,9 +15,11 @@ const MAX_CONNECTIONS: usize = 64;
 const MAX_UNSENT: usize = 16;
 const LIFETIME: Duration = Duration::from_secs(3);
 
-/// The connections, by address.
+/// The connections, by the receiver's ID and address.
 #[derive(Default)]
-pub(super) struct Outsiders(BTreeMap<String, (mpsc::Sender<Vec<u8>>, Task)>);
+pub(super) struct Outsiders(BTreeMap<(MemberId, String), Outsider>);
+
+type Outsider = (mpsc::Sender<Vec<u8>>, Task);
 
 impl Outsiders {
     /// Sends a message, which may be lost. Gossip repeats it for as long as the process is there.
@@ -29,13 +31,13 @@ impl Outsiders {
         message: Vec<u8>,
     ) {
         self.0.retain(|_, (_, task)| !task.is_finished());
-        if self.0.len() < MAX_CONNECTIONS && !self.0.contains_key(address) {
+        let key = (to, address.to_owned());
+        if self.0.len() < MAX_CONNECTIONS && !self.0.contains_key(&key) {
             let (queue, queued) = mpsc::channel(MAX_UNSENT);
             let run = run(dialer.clone(), to, address.to_owned(), queued);
-            self.0
-                .insert(address.to_owned(), (queue, Task::spawn(&*dialer.endpoint.platform, run)));
+            self.0.insert(key.clone(), (queue, Task::spawn(&*dialer.endpoint.platform, run)));
         }
-        if let Some((queue, _)) = self.0.get(address) {
+        if let Some((queue, _)) = self.0.get(&key) {
             let _ = queue.try_send(message);
         }
     }

@@ -2,6 +2,7 @@
 
 use std::fmt::Debug;
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -35,6 +36,12 @@ pub trait Platform: Debug + Send + Sync {
     fn draw_keys(&self, config: lessor::Config) -> lessor::Config;
     /// The wall clock, in microseconds since 1970.
     fn unix_micros(&self) -> u64;
+
+    /// Returns a look-up of the address's host name, which starts when it is polled. It yields addresses for
+    /// [`connect`](Self::connect). `None` means that `connect` takes the address as it is.
+    fn look_up(&self, _address: &str) -> Option<BoxFuture<'static, io::Result<Vec<String>>>> {
+        None
+    }
 
     /// Returns the platform that the executors of handles use in place of tokio, if any.
     fn executor(&self) -> Option<Arc<dyn ExecutorPlatform>> {
@@ -158,6 +165,13 @@ impl TokioPlatform {
 impl Platform for TokioPlatform {
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Stream>> {
         Box::pin(async move { without_delay(TcpStream::connect(address).await?).map(boxed) })
+    }
+
+    fn look_up(&self, address: &str) -> Option<BoxFuture<'static, io::Result<Vec<String>>>> {
+        let name = address.parse::<SocketAddr>().is_err().then(|| address.to_owned())?;
+        Some(Box::pin(async move {
+            Ok(tokio::net::lookup_host(name).await?.map(|found| found.to_string()).collect())
+        }))
     }
 
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Listener>> {

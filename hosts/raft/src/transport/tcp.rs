@@ -12,7 +12,7 @@ use tracing::warn;
 
 use super::Transport;
 use super::acceptor::{Acceptor, Inbound};
-use super::dialer::{Dialer, Source};
+use super::dialer::{Dialer, Occupant, Source};
 use super::handshake::{Callee, Endpoint, Hello, Security};
 use super::outbound::Lane;
 use super::outsiders::Outsiders;
@@ -20,8 +20,8 @@ use super::platform::{Task, TokioPlatform};
 use super::port::PortGuard;
 use super::rpc::forward::Route;
 use super::rpc::server::Service;
-use crate::knobs;
 use crate::limits::MAX_PEERS;
+use crate::{codec, knobs};
 
 /// The [`Transport`] over TCP, with or without TLS.
 pub struct Tcp {
@@ -62,7 +62,7 @@ impl Tcp {
         address: &str,
         others: impl IntoIterator<Item = (MemberId, String)>,
     ) -> io::Result<Self> {
-        let endpoint = Endpoint { platform: Arc::new(TokioPlatform::current()), security };
+        let endpoint = Endpoint::new(Arc::new(TokioPlatform::current()), security);
         Self::bind_on(endpoint, Hello::of_member(group, member, address), listen, others).await
     }
 
@@ -144,10 +144,18 @@ impl Tcp {
     }
 }
 
+/// Only gossip says which member it is meant for. An empty member sends it to no other, whose refusal would stop it.
+fn is_safe_for_any_member(message: &[u8]) -> bool {
+    codec::decode(message).is_some_and(|it| it.claim.is_some() && it.stores.has_entries)
+}
+
 impl Transport for Tcp {
     fn send(&mut self, to: MemberId, message: Vec<u8>) {
-        if let Some(address) = self.dialer.occupied_address(to) {
-            self.outsiders.send(&self.dialer, to, &address, message.clone());
+        if let Some(Occupant { address, id }) = self.dialer.occupant(to)
+            && self.peers.contains_key(&to)
+            && (id == to || is_safe_for_any_member(&message))
+        {
+            self.outsiders.send(&self.dialer, id, &address, message.clone());
         }
         if message.len() > knobs::MAX_CONTROL_BYTES.get() {
             self.send_bulk(to, message);

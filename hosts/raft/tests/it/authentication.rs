@@ -29,7 +29,7 @@ async fn unauthenticated_peers_rejected() {
     let refused = exchange(&group, b"\x05\0\0\0hello").await;
     assert_eq!(refused, "the handshake is not that of lessor-raft; check the address");
     let newer = exchange(&group, b"\x0d\0\0\0lessor-raft\0\x09").await;
-    assert_eq!(newer, "protocol 9 is not supported, only 4 to 7; upgrade the older side");
+    assert_eq!(newer, "protocol 9 is not supported, only 4 to 8; upgrade the older side");
     let cut = exchange(&group, b"\x0e\0\0\0lessor-raft\0\x04\x06").await;
     assert_eq!(cut, "malformed handshake");
 
@@ -75,7 +75,7 @@ async fn join_with_wrong_cluster_or_id() {
     assert!(error.contains("the store belongs to member 2, not 3; open it as member 2"), "{error}");
 }
 
-/// A member's store is replaced by one from another cluster.
+/// A member's store is replaced by one from another cluster. It has data, so it is not stopped, but it never serves.
 #[tokio::test(flavor = "multi_thread")]
 async fn foreign_store_rejected() {
     let mut group = Group::bootstrap(3).await;
@@ -95,12 +95,9 @@ async fn foreign_store_rejected() {
     std::fs::copy(other.store(victim), group.store(victim)).unwrap();
     std::fs::copy(other.journal(victim), group.journal(victim)).unwrap();
     group.open(victim).await.unwrap();
-    let why = group.exit_reason(victim).await;
-    assert!(
-        why.contains(&format!("knows another store of member {victim} than this one")),
-        "{why}"
-    );
     group.submit(Request::Renew { id: lease(1) }).await;
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    assert_eq!(group.membership(victim).status().await.unwrap().leader, None);
 }
 
 /// If the wiped member counted for a quorum, entries that only it and the leader had would be lost with the leader.

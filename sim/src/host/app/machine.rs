@@ -44,7 +44,11 @@ pub struct Process {
     disk: FaultyDisk,
     files: Arc<DiskFiles>,
     was_interrupted: Arc<AtomicBool>,
+    names: Option<NameService>,
 }
+
+/// Returns how long the look-up of an address takes, and its result. `None` stands for the right one at once.
+pub type NameService = Arc<dyn Fn(&str) -> Option<(Duration, String)> + Send + Sync>;
 
 /// What interrupts a process at a step on its disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -105,6 +109,7 @@ impl Host {
                 journal_blocks,
             }),
             was_interrupted: Arc::default(),
+            names: None,
         }
     }
 
@@ -130,6 +135,12 @@ impl Host {
 }
 
 impl Process {
+    /// Makes the process look names up in this service.
+    #[must_use]
+    pub fn with_names(self, names: NameService) -> Self {
+        Self { names: Some(names), ..self }
+    }
+
     /// Whether the process has exited, or was killed.
     #[must_use]
     pub fn has_ended(&self) -> bool {
@@ -219,6 +230,14 @@ impl Platform for Process {
             let (host, port) = split(address)?;
             Ok(Box::new(self.network.dial(&self.life, host, port.into(), 0).await?) as Stream)
         })
+    }
+
+    fn look_up(&self, address: &str) -> Option<BoxFuture<'static, io::Result<Vec<String>>>> {
+        let (delay, found) = self.names.as_ref()?(address)?;
+        Some(Box::pin(async move {
+            tokio::time::sleep(delay).await;
+            Ok(vec![found])
+        }))
     }
 
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Listener>> {

@@ -13,12 +13,15 @@ use tonic::Status;
 use tonic::body::Body;
 
 use super::class::CLASSES;
+use super::refusals::Refusals;
 use crate::knobs::{self, MAX_TOTAL_UNSENT_BYTES, MAX_UNSENT_BYTES};
-use crate::status::refuse;
 
 pub(crate) struct Budget {
     /// The bytes of this connection's requests in flight, by class.
     pub(crate) received: [AtomicUsize; CLASSES],
+    /// This connection's calls in flight.
+    pub(crate) calls: AtomicUsize,
+    pub(crate) refusals: Arc<Refusals>,
     unsent: AtomicUsize,
     total: Arc<AtomicUsize>,
     /// The bytes that the connection has written so far. The counter wraps around.
@@ -30,13 +33,14 @@ pub(crate) struct Budget {
 pub(crate) struct Charge(Arc<Budget>, usize);
 
 impl Budget {
-    pub(crate) fn new(total: Arc<AtomicUsize>) -> Self {
-        let (received, unsent, written) = Default::default();
+    pub(crate) fn new(total: Arc<AtomicUsize>, refusals: Arc<Refusals>) -> Self {
         Self {
-            received,
-            unsent,
+            received: Default::default(),
+            calls: 0.into(),
+            refusals,
+            unsent: 0.into(),
             total,
-            written,
+            written: 0.into(),
             reading_writes: Semaphore::new(knobs::MAX_READING_WRITES.get()),
         }
     }
@@ -51,7 +55,7 @@ impl Budget {
     /// Refuses a call if the connection has no room. Use it only for a call that has changed nothing yet.
     pub(crate) fn check_room(&self) -> Result<(), Status> {
         let why = "this connection has too many unread responses; read them, and retry";
-        if self.has_room() { Ok(()) } else { Err(refuse(Status::unavailable(why))) }
+        if self.has_room() { Ok(()) } else { Err(self.refusals.refuse(Status::unavailable(why))) }
     }
 
     /// Checks for room before a write is proposed, because its response cannot be refused afterwards.
@@ -154,7 +158,8 @@ mod tests {
     #[test]
     fn unread_responses_cost_only_connections_with_a_backlog() {
         let total = Arc::<AtomicUsize>::default();
-        let [stalled, busy, idle] = [(); 3].map(|()| Arc::new(Budget::new(total.clone())));
+        let [stalled, busy, idle] =
+            [(); 3].map(|()| Arc::new(Budget::new(total.clone(), Arc::default())));
         let _charges = (stalled.charge(MAX_UNSENT_BYTES.get()), busy.charge(large_bytes()));
         assert!(!stalled.has_room() && busy.has_room());
         let more = stalled.charge(MAX_TOTAL_UNSENT_BYTES.get());
@@ -165,7 +170,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_reader_is_not_stalled() {
-        let budget = Arc::new(Budget::new(Arc::default()));
+        let budget = Arc::new(Budget::new(Arc::default(), Arc::default()));
         let mut unsent =
             Unsent(vec![0; 9 * large_bytes()].into(), budget.charge(MAX_UNSENT_BYTES.get()));
         let mut stalled = std::pin::pin!(budget.stalled());

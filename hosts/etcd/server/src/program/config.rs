@@ -85,6 +85,7 @@ fn with_data_dir(
     raft.requires_all_founders = args.require_all_founders;
     raft.store = with_tables;
     raft.recovery_tag = args.min_revision;
+    raft.is_upkeep = Some(lessor_etcd::is_upkeep);
     // Reads are served from memory.
     raft.cache_bytes = 4 << 20;
     set_timing(&mut raft, &args)?;
@@ -102,6 +103,9 @@ fn with_data_dir(
     };
     let config = Config {
         platform,
+        is_token_confirmed: data_dir
+            .has_token(args.initial_cluster_token.as_deref())
+            .unwrap_or(false),
         data_dir,
         raft,
         node,

@@ -101,7 +101,8 @@ impl Listener {
                 }
             };
             let Ok(permit) = self.connections.clone().try_acquire_owned() else {
-                metrics::counter!("lessor_server_connections_refused_total").increment(1);
+                let why = "a listener refuses connections; close some, or raise --max-connections";
+                service.admission.refusals.note("lessor_server_connections_refused_total", why);
                 continue;
             };
             let tls = self.tls.clone();

@@ -73,13 +73,11 @@ impl Context {
         {
             return Err(Status::failed_precondition("etcdserver: Peer URLs already exists"));
         }
-        let id =
-            match timeout(ASK_TIMEOUT, self.service.config.admin(MemberId(0), &address).roster())
-                .await
-            {
-                Ok(Ok(waiting)) if waiting.members.is_empty() => waiting.member,
-                _ => roster.replacement_id(&address),
-            };
+        let admin = self.service.config.admin(MemberId(0), &address);
+        let id = match admin.within(ASK_TIMEOUT, admin.roster()).await {
+            Ok(waiting) if waiting.members.is_empty() => waiting.member,
+            _ => roster.replacement_id(&address),
+        };
         let register = |leader: Admin| {
             let address = &address;
             async move { leader.register(id, address).await }

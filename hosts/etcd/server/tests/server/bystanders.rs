@@ -14,12 +14,12 @@ use crate::process::{Server, eventually};
 use crate::recovery::{JOURNAL, STORE, file, put_keys};
 use crate::released::unpack;
 
-fn addresses() -> Vec<String> {
+pub(crate) fn addresses() -> Vec<String> {
     (0..3).map(|_| free_address()).collect()
 }
 
 /// A cluster with 40 keys, its peer addresses, and a backup with 20.
-async fn production() -> (Vec<Server>, Vec<String>, PathBuf) {
+pub(crate) async fn production() -> (Vec<Server>, Vec<String>, PathBuf) {
     let (servers, peers) = three("").await;
     put_keys(&servers[0], "a").await;
     let backup = file(&servers[1], "backup");
@@ -30,34 +30,34 @@ async fn production() -> (Vec<Server>, Vec<String>, PathBuf) {
     (servers, peers, backup)
 }
 
-fn restored(backup: &PathBuf, server: Server) -> Server {
+pub(crate) fn restored(backup: &PathBuf, server: Server) -> Server {
     lessor_raft::restore(backup, file(&server, STORE), LogIndex(1 << 40), |store| store).unwrap();
     server
 }
 
 /// Copies the store and the journal of `source`, which must be stopped or paused, to `server`.
-fn copied(source: &Server, server: Server) -> Server {
+pub(crate) fn copied(source: &Server, server: Server) -> Server {
     for name in [STORE, JOURNAL].into_iter().filter(|name| file(source, name).exists()) {
         fs::copy(file(source, name), file(&server, name)).unwrap();
     }
     server
 }
 
-async fn start_all(servers: &mut [Server]) {
+pub(crate) async fn start_all(servers: &mut [Server]) {
     servers.iter_mut().for_each(|server| _ = server.spawn());
     for server in servers {
         server.ready().await;
     }
 }
 
-async fn assert_serve(servers: &[Server], keys: i64) {
+pub(crate) async fn assert_serve(servers: &[Server], keys: i64) {
     for server in servers {
         put(server, "probe", "", 0).await;
         assert_eq!(server.client.count("a").await, keys);
     }
 }
 
-async fn assert_refuses(server: &mut Server, text: &str) {
+pub(crate) async fn assert_refuses(server: &mut Server, text: &str) {
     server.logged(text).await;
     assert_eq!(server.exit().await.code(), Some(1));
 }

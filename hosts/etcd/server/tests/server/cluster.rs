@@ -1,9 +1,13 @@
 //! Three members, and their administration by `lessor-raft`.
 
+use std::time::Duration;
+
+use futures_util::future::join_all;
 use lessor::{LogIndex, MemberId};
 use lessor_etcd::proto::etcdserverpb::{
     MemberListRequest, MemberListResponse, RangeRequest, RangeResponse, WatchCreateRequest,
 };
+use lessor_etcd::proto::v3lockpb::{LockRequest, LockResponse};
 use lessor_raft::{Admin, Security};
 use test_support::ports::free_address;
 use test_support::timing::{self, assert_timely};
@@ -221,4 +225,30 @@ async fn idle_watch_resumes_after_compaction() {
     put(&server, "quiet", "", 0).await;
     assert_eq!(next(&mut quiet.1).await.events.len(), 1);
     assert!(next(&mut deleted.1).await.compact_revision >= 7);
+}
+
+/// With the short hang the leader keeps its term, and with the long one the writes' outcome is unknown to it.
+#[tokio::test]
+async fn locks_that_time_out_at_hung_followers_are_free() {
+    let (servers, _) = three("").await;
+    let lease = served(async || servers[0].client.grant(DAY).await).await.unwrap();
+    for (name, millis) in [("short", 200), ("long", 1_500)] {
+        let at = leader(&servers[0]).await;
+        let signal = async |name| {
+            for follower in (0..3).filter(|other| *other != at) {
+                servers[follower].send(name).await;
+            }
+        };
+        signal("STOP").await;
+        let request = LockRequest { name: name.into(), lease };
+        let lock =
+            || servers[at].client.call::<_, LockResponse>("v3lockpb.Lock/Lock", request.clone());
+        let calls = [(); 2].map(|()| tokio::time::timeout(Duration::from_millis(millis), lock()));
+        assert!(join_all(calls).await.iter().all(|result| !matches!(result, Ok(Ok(_)))));
+        // The server has seen both cancellations once it responds to a later call on their connection.
+        servers[at].client.status().await;
+        signal("CONT").await;
+        put(&servers[at], "barrier", "", 0).await;
+        eventually(async || servers[at].client.count(name).await == 0).await;
+    }
 }

@@ -244,16 +244,29 @@ async fn stream_and_connection_limits() {
             join_all((0..4).map(|_| async { watch(&server.client, prefix("a")).await.unwrap() }))
                 .await;
         assert_eq!(watch(&server.client, prefix("a")).await.unwrap_err().code(), Code::Unavailable);
+        server.logged("raise --max-streams").await;
         drop(watches);
         eventually(async || watch(&server.client, prefix("a")).await.is_ok()).await;
 
         let connect = async || TcpStream::connect(&server.address).await.unwrap();
         let third = connect().await;
         assert_eq!(http(connect().await, "GET /version", "").await, None);
+        server.logged("raise --max-connections").await;
         drop(third);
         eventually(async || http(connect().await, "GET /version", "").await.is_some()).await;
     })
     .await;
+}
+
+#[tokio::test]
+async fn full_connection_is_reported() {
+    let server = Server::start("--max-concurrent-streams 2").await;
+    let _first = watch(&server.client, prefix("a")).await.unwrap();
+    let metrics = async || server.http("GET /metrics", "").await.1;
+    assert!(!metrics().await.contains("connections_full_total"));
+    let _second = watch(&server.client, prefix("a")).await.unwrap();
+    server.logged("a connection has 2 streams").await;
+    assert!(metrics().await.contains("lessor_server_connections_full_total 1\n"));
 }
 
 /// etcd's Go client sends the renews that are due back to back, each in a frame of its own.

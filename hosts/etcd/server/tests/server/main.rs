@@ -12,6 +12,7 @@ mod imports;
 mod limits;
 mod native;
 mod operation;
+mod pasts;
 mod peer_access;
 mod process;
 mod protocol;

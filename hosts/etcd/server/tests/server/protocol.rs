@@ -1,7 +1,10 @@
 //! One member, over gRPC and JSON.
 
 use lessor_etcd::proto::etcdserverpb::watch_request::RequestUnion;
-use lessor_etcd::proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
+use lessor_etcd::proto::etcdserverpb::{
+    LeaseKeepAliveRequest, LeaseKeepAliveResponse, WatchCancelRequest, WatchCreateRequest,
+    WatchRequest, WatchResponse,
+};
 use lessor_etcd::proto::v3electionpb::{
     CampaignRequest, CampaignResponse, LeaderRequest, LeaderResponse, ProclaimRequest,
     ProclaimResponse, ResignRequest, ResignResponse,
@@ -63,6 +66,29 @@ async fn leased_key_survives_kill() {
     assert_eq!((versions, server.client.renew(lease).await.unwrap()), (vec![1, 0], 0));
     assert!(server.signal("TERM").await.success());
     assert_eq!(within(events.message()).await.unwrap_err().code(), Code::Unavailable);
+}
+
+/// jetcd cancels its watch, and then only half-closes the stream.
+#[tokio::test]
+async fn half_closed_stream_ends_with_its_last_task() {
+    let server = Server::start("").await;
+    let (requests, mut cancelled) = watch(&server.client, prefix("a")).await.unwrap();
+    let cancel = RequestUnion::CancelRequest(WatchCancelRequest { watch_id: 0 });
+    requests.send(WatchRequest { request_union: Some(cancel) }).unwrap();
+    drop(requests);
+    let (_, mut watching) = watch(&server.client, prefix("a")).await.unwrap();
+    assert!(next(&mut cancelled).await.canceled);
+    assert_eq!(within(cancelled.message()).await.unwrap(), None);
+    crate::cluster::put(&server, "a", "", 0).await;
+    assert_eq!(next(&mut watching).await.events.len(), 1);
+
+    let renew = LeaseKeepAliveRequest { id: 7 };
+    let stream = server
+        .client
+        .stream::<_, LeaseKeepAliveResponse>("etcdserverpb.Lease/LeaseKeepAlive", renew);
+    let (_, mut renewed) = stream.await.unwrap();
+    assert_eq!(next(&mut renewed).await.id, 7);
+    assert_eq!(within(renewed.message()).await.unwrap(), None);
 }
 
 /// The fixture put `a` twice and `b` under lease 7, deleted `a`, and compacted at 3. It was then killed.

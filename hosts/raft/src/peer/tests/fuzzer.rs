@@ -9,6 +9,7 @@ use crate::codec;
 use crate::group::Flush;
 use crate::limits::LogLimits;
 use crate::peer::Tick;
+use crate::storage::lineage::Lineage;
 
 const FUZZER: Fuzzer = Fuzzer {
     seeds: 500,
@@ -22,6 +23,7 @@ const FUZZER: Fuzzer = Fuzzer {
         "vote within a save",
         "two leaders",
         "outsider",
+        "staging",
     ],
 };
 /// How many election timeouts the group may take to recover, once the faults have ended.
@@ -71,7 +73,7 @@ enum Step {
 
 struct Group {
     world: World,
-    /// Another group with the same IDs, or processes that have those IDs and no data.
+    /// Another group with the same IDs, which may be recovered from this one, or processes that have those IDs and no data.
     outside: Option<World>,
     calls: Vec<(u64, Call)>,
 }
@@ -284,6 +286,12 @@ impl Group {
             case.say(|| {
                 format!("outside processes of group {}; with data: {has_data}", setup.group)
             });
+            if has_data && setup.has_addresses && case.one_in(2) {
+                case.say(|| "they were recovered from this group".to_owned());
+                outside.descend_from(&Lineage::recovered_from(
+                    &world.machines[&at].peer.outbox.stores,
+                ));
+            }
             outside.settle();
             if has_data {
                 outside.with(1, |machine| machine.peer.campaign());
@@ -299,8 +307,13 @@ impl Group {
         {
             return;
         }
+        // Until a member's address is committed, a recovered process with its ID may have taken its place.
+        let is_staging = outside.machines[&other].peer.founding.lineage.founded_at > 0;
+        if is_staging && peer.directory.address(other).is_none() {
+            return;
+        }
+        case.reach("staging", is_staging);
         case.say(|| format!("member {at} meets an outside process with the ID {other}"));
-        let has_leader = peer.node.raft.leader_id != raft::INVALID_ID;
         let end = outside.end;
         world.with(at, |machine| machine.peer.gossip());
         let outgoing = |it: &&Packet| (it.from, it.to) == (at, other);
@@ -314,10 +327,7 @@ impl Group {
         }
         assert_eq!(outside.end, end, "the outside process has received entries");
         assert_eq!(world.machines[&at].peer.outbox.stores, stores, "an outsider was believed");
-        if let Some(why) = world.ended.get(&at) {
-            assert!(!has_leader, "an outside process has stopped a serving member: {why}");
-            self.restart(at);
-        }
+        assert!(!world.machines[&at].peer.is_waiting(), "an outsider keeps a member from voting");
     }
 
     fn poll_calls(&mut self, case: &Case<Step>) {

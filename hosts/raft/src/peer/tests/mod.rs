@@ -91,13 +91,14 @@ fn mismatched_bootstrap_or_cluster_rejected() {
     world.machines.insert(3, other.machines.remove(&3).unwrap());
     world.restart(3);
     world.run(200);
-    assert!(world.ended[&3].contains("another store of member 3"), "{:?}", world.ended);
+    assert!(world.ended.is_empty(), "it has data, so it waits: {:?}", world.ended);
+    assert_eq!(world.machines[&3].peer.status().leader, None);
     // A new member was given another list.
     world.setup.group = 2;
     world.start(4, (1..=4).map(MemberId).collect());
     world.run(200);
     assert!(world.ended[&4].contains("different list of members"), "{:?}", world.ended);
-    assert_eq!(world.ended.len(), 2);
+    assert_eq!(world.ended.len(), 1);
 }
 
 #[test]

@@ -14,6 +14,7 @@ use crate::codec::{self, Control};
 use crate::limits::LogLimits;
 use crate::peer::{Founding, Output, Peer};
 use crate::storage::disk::Batch;
+use crate::storage::lineage::Lineage;
 use crate::storage::model::Model;
 use crate::storage::snapshot::{Job, Spools};
 
@@ -44,6 +45,7 @@ impl Setup {
     fn open(self, settings: &Settings, log: &Model, applied: u64) -> Peer {
         let mut founding = Founding::default();
         founding.requires_all = self.requires_all;
+        founding.stakes.clone_from(&log.stakes);
         let saved = log.load(settings.member);
         let applied = LogIndex(applied);
         let peer =
@@ -121,6 +123,16 @@ impl World {
             world.start(member.0, founders.into());
         }
         world
+    }
+
+    /// Makes this a group that was recovered from another, on other addresses.
+    pub(super) fn descend_from(&mut self, lineage: &Lineage) {
+        for (member, machine) in &mut self.machines {
+            machine.peer.founding.lineage = lineage.clone();
+            machine
+                .peer
+                .set_address(self.setup.has_addresses.then(|| format!("staging{member}:1")));
+        }
     }
 
     pub(super) fn below(&mut self, end: u64) -> u64 {

@@ -48,6 +48,9 @@ struct State {
     /// Whether the bytes to or from an address are held back. Each relay that holds some has a receiver.
     gates: BTreeMap<(String, Direction), watch::Sender<bool>>,
     relays: Vec<(String, AbortHandle)>,
+    /// The address that a name has now, and how long a look-up takes.
+    names: BTreeMap<String, (String, Duration)>,
+    look_ups: usize,
 }
 
 impl State {
@@ -58,7 +61,7 @@ impl State {
 
 impl Network {
     pub(super) fn endpoint(&self) -> Endpoint {
-        Endpoint { platform: Arc::new(self.clone()), security: Security::None }
+        Endpoint::new(Arc::new(self.clone()), Security::None)
     }
 
     pub(super) async fn start(&self, id: u64, address: &str, others: &[(u64, &str)]) -> Tcp {
@@ -76,6 +79,14 @@ impl Network {
 
     pub(super) fn fail_accept(&self, address: &str) {
         lock(&self.0).listeners[address].send(Err(io::Error::other("too many files"))).unwrap();
+    }
+
+    pub(crate) fn set_name(&self, name: &str, address: &str, delay: Duration) {
+        lock(&self.0).names.insert(name.to_owned(), (address.to_owned(), delay));
+    }
+
+    pub(super) fn look_ups(&self) -> usize {
+        lock(&self.0).look_ups
     }
 
     /// Loses the SYNs to an address. They are repeated each second.
@@ -166,6 +177,16 @@ impl Platform for Network {
             state.dialled.push(address.to_owned());
             Ok(Box::new(near) as Stream)
         })
+    }
+
+    fn look_up(&self, name: &str) -> Option<BoxFuture<'static, io::Result<Vec<String>>>> {
+        let (address, delay) = lock(&self.0).names.get(name)?.clone();
+        let network = self.clone();
+        Some(Box::pin(async move {
+            lock(&network.0).look_ups += 1;
+            sleep(delay).await;
+            Ok(vec![address])
+        }))
     }
 
     fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Listener>> {

@@ -92,3 +92,40 @@ async fn a_slow_connection_is_kept() {
     assert!(network.connections_to("b") > 2, "a keepalive was overdue");
     assert_eq!(member.poll_unreachable(), None);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_look_up_may_take_longer_than_a_handshake() {
+    let network = Network::default();
+    network.set_name("name", "b", Duration::from_secs(3));
+    let mut peer = network.start(2, "b", &[]).await;
+    let mut member = network.start(1, "a", &[(2, "name")]).await;
+    assert!(reaches(&mut member, (2, &mut peer), 3_100).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_ip_is_found_with_the_next_look_up() {
+    for delay in [0, 3_000] {
+        let network = Network::default();
+        network.set_name("name", "old", Duration::from_millis(delay));
+        network.black_hole("old");
+        let mut moved = network.start(2, "new", &[]).await;
+        let mut member = network.start(1, "a", &[(2, "name")]).await;
+        sleep(Duration::from_secs(20)).await;
+        network.set_name("name", "new", Duration::from_millis(delay));
+        assert!(reaches(&mut member, (2, &mut moved), 2 * delay + 650).await, "{delay} ms");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn hung_look_ups_are_bounded_and_the_last_result_stands_in() {
+    let network = Network::default();
+    network.set_name("name", "b", Duration::ZERO);
+    let mut member = network.start(1, "a", &[(2, "name")]).await;
+    sleep(Duration::from_millis(50)).await;
+    let before = network.look_ups();
+    network.set_name("name", "b", Duration::from_secs(3_600));
+    sleep(Duration::from_secs(60)).await;
+    assert_eq!(network.look_ups() - before, crate::limits::MAX_LOOK_UPS_PER_NAME);
+    let mut peer = network.start(2, "b", &[]).await;
+    assert!(reaches(&mut member, (2, &mut peer), 250).await);
+}

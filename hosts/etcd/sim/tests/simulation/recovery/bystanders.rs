@@ -75,14 +75,9 @@ impl Cluster {
     pub(crate) async fn recover_one_by_mistake(&self, machine: &Arc<Machine>) {
         let id = id_of(&self.roster().await, machine);
         self.crash(machine).await;
-        let is_forced = self.recover_alone(machine).await;
-        // A restore forgets a replacement's ID, and then refuses the handshakes of its old peers.
-        let is_reached = is_forced || !lessor_raft::is_replacement_id(id);
+        self.recover_alone(machine).await;
         self.must_keep_serving(&self.others(machine), "one member was recovered alone").await;
-        if is_reached {
-            self.must_exit(machine, "replace it").await;
-        }
-        machine.process().kill();
+        self.must_exit(machine, "replace it").await;
         self.replace(machine, id).await;
     }
 
@@ -171,16 +166,14 @@ impl Cluster {
         self.replace(machine, id).await;
     }
 
-    /// Starts a cluster of one, without a client. Returns whether it was forced rather than restored.
-    async fn recover_alone(&self, machine: &Arc<Machine>) -> bool {
-        let is_forced = self.run.one_in(2);
-        if is_forced {
+    /// Starts a cluster of one, without a client.
+    async fn recover_alone(&self, machine: &Arc<Machine>) {
+        if self.run.one_in(2) {
             self.force_alone(machine);
         } else {
             self.must_restore(&self.run.pick(&self.backups), machine).await;
             machine.start_server(self.flags(machine, Start::Alone));
         }
-        is_forced
     }
 
     /// Forces a cluster of one without a client, even if the last start was forced too.
@@ -190,7 +183,7 @@ impl Cluster {
     }
 
     /// Stops a member, and moves its disk to a machine with this address.
-    fn relocate(&mut self, name: &str, address: String) -> Arc<Machine> {
+    pub(crate) fn relocate(&mut self, name: &str, address: String) -> Arc<Machine> {
         let old = self.members.iter_mut().find(|it| it.name == name).expect("it is a member");
         let new = Machine::new(&self.run, name, address);
         old.process().end();

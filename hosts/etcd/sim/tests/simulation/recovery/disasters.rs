@@ -56,6 +56,9 @@ impl Cluster {
     }
 
     pub(crate) async fn found(&self) {
+        if self.members.len() == 5 && !self.requires_all_founders && self.run.one_in(2) {
+            return Box::pin(self.found_with_latecomer()).await;
+        }
         let members = self.run.shuffled(&self.members);
         if self.requires_all_founders && members.len() > 1 && self.run.one_in(4) {
             self.run.note(
@@ -250,7 +253,7 @@ impl Cluster {
         }
     }
 
-    pub(crate) async fn force(&mut self, survivor: &Arc<Machine>, roster: &Roster) {
+    pub(crate) async fn force(&mut self, survivor: &Arc<Machine>) {
         let keys = lock(&survivor.served).clone();
         self.give_up_all_but(keys);
         let damage = if self.run.one_in(2) { Damage::inflict(survivor) } else { Damage::default() };
@@ -259,13 +262,13 @@ impl Cluster {
             && self.leave(survivor, false).is_ok();
         if self.rescue(survivor, if has_left { Start::Alone } else { Start::Forced }, damage).await
         {
-            self.regrow(survivor, roster).await;
+            self.regrow(survivor).await;
         } else {
-            self.restore_any(survivor, roster).await;
+            self.restore_any(survivor).await;
         }
     }
 
-    pub(crate) async fn restore_any(&mut self, machine: &Arc<Machine>, roster: &Roster) {
+    pub(crate) async fn restore_any(&mut self, machine: &Arc<Machine>) {
         let backup = self.run.pick(&self.backups);
         match self.run.below(6) {
             0 => self.restore_different_backups().await,
@@ -296,7 +299,7 @@ impl Cluster {
                     Err(error) => self.has_no_remedy(machine, &error).await,
                 };
                 self.must_start(machine, start).await;
-                self.regrow(machine, roster).await;
+                self.regrow(machine).await;
             }
         }
     }
@@ -363,17 +366,14 @@ impl Cluster {
 
     /// Adds members to a recovered founder. The old members may return before that, or after new machines have taken
     /// their names.
-    async fn regrow(&mut self, founder: &Arc<Machine>, old_roster: &Roster) {
+    async fn regrow(&mut self, founder: &Arc<Machine>) {
         let old = self.others(founder);
         let has_new_machines = self.run.one_in(3);
-        // A founder with a new ID refuses the old members' handshakes, so they do not reach it.
-        let is_reached = self.roster().await.member == id_of(old_roster, founder);
+        // The old members give way only to a recovery that has begun.
+        self.roster().await;
         if has_new_machines {
-            for machine in self.members.iter_mut().filter(|it| it.name != founder.name) {
-                *machine =
-                    Machine::new(&self.run, &machine.name, format!("new-{}", machine.address));
-            }
-        } else if is_reached {
+            self.take_new_machines(founder);
+        } else {
             self.must_be_fenced(&old).await;
         }
         if self.run.one_in(3) {
@@ -385,8 +385,14 @@ impl Cluster {
             self.spawn_joiners(founder);
             self.add_joiners(founder).await;
         }
-        if has_new_machines && is_reached {
+        if has_new_machines {
             self.must_be_fenced(&old).await;
+        }
+    }
+
+    pub(crate) fn take_new_machines(&mut self, founder: &Machine) {
+        for machine in self.members.iter_mut().filter(|it| it.name != founder.name) {
+            *machine = Machine::new(&self.run, &machine.name, format!("new-{}", machine.address));
         }
     }
 

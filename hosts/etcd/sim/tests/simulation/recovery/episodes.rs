@@ -1,4 +1,4 @@
-//! What a seed does: it founds a cluster, and several times disturbs it, crashes all of it, and recovers it. Each
+//! What a seed does: it founds a cluster, gives it a past, and several times disturbs it, crashes all of it, and recovers it. Each
 //! episode begins and ends with a cluster that serves, so shrinking can remove any of them.
 
 use std::sync::Arc;
@@ -9,13 +9,18 @@ use super::remote::RemoteClient;
 use super::run::Run;
 
 /// The episodes that configure the whole run, each with its chance in percent.
-const SETTINGS: [(&str, u32); 5] = [
+const SETTINGS: [(&str, u32); 6] = [
     ("three-members", 60),
     ("five-members", 17),
+    ("grown-from-one", 30),
     ("slow-network", 67),
     ("remote-client", 30),
     ("interrupted-commands", 90),
 ];
+
+/// One or two of these follow the founding.
+const PASTS: [&str; 6] =
+    ["member-replaced", "member-replaced", "member-moves", "slow-names", "force", "restore"];
 
 /// Each of these may precede a disaster, with its chance in percent.
 const INCIDENTS: [(&str, u32); 6] = [
@@ -28,7 +33,10 @@ const INCIDENTS: [(&str, u32); 6] = [
 ];
 
 /// So may these, which need a majority without the affected member.
-const MAJORITY_INCIDENTS: [(&str, u32); 9] = [
+const MAJORITY_INCIDENTS: [(&str, u32); 12] = [
+    ("wrong-names", 10),
+    ("disk-lost-with-own-list", 10),
+    ("old-majority-returns", 12),
     ("address-passes-to-namesake", 12),
     ("drill", 12),
     ("one-member-recovered", 10),
@@ -56,7 +64,8 @@ pub(crate) fn plan(below: &mut dyn FnMut(u32) -> u32) -> Vec<&'static str> {
     let mut names = Vec::from_iter(SETTINGS.iter().filter(|it| below(100) < it.1).map(|it| it.0));
     let has_peers = names.contains(&"three-members") || names.contains(&"five-members");
     names.push("founding");
-    for _ in 0..=below(3) {
+    names.extend((0..=below(2)).map(|_| PASTS[below(6) as usize]));
+    for _ in 0..=below(2) {
         // A sole member has its files damaged instead, since it has no peer to hide a wrong recovery.
         let drawn = MAJORITY_INCIDENTS.iter().filter(|it| below(100) < it.1);
         names.extend(drawn.map(|it| if has_peers { it.0 } else { "damaged-restart" }));
@@ -69,7 +78,11 @@ pub(crate) fn plan(below: &mut dyn FnMut(u32) -> u32) -> Vec<&'static str> {
 pub(crate) async fn play(run: &Arc<Run>) {
     run.reseed(run.setting("founding").unwrap_or(0));
     let mut cluster = Cluster::new(run);
-    cluster.found().await;
+    if run.setting("grown-from-one").is_some() {
+        Box::pin(cluster.grow()).await;
+    } else {
+        cluster.found().await;
+    }
     Box::pin(cluster.must_back_up()).await;
     for (name, seed) in run.operator.episodes() {
         if name == "founding" || SETTINGS.iter().any(|it| it.0 == name) {
@@ -96,6 +109,8 @@ async fn incident(cluster: &mut Cluster, name: &str) {
         "disk-fills" => Box::pin(cluster.fill_disk(machine)).await,
         "io-errors" => Box::pin(cluster.fail_operations(machine)).await,
         "offline-tools" => Box::pin(cluster.run_offline_tools(machine)).await,
+        "member-moves" => Box::pin(cluster.move_member(machine)).await,
+        "slow-names" => Box::pin(cluster.restart_with_slow_names(machine)).await,
         "membership-mistake" => {
             Box::pin(cluster.make_mistake(machine, id)).await;
             Box::pin(cluster.defragment(machine)).await;
@@ -103,6 +118,9 @@ async fn incident(cluster: &mut Cluster, name: &str) {
         // Shrinking may have removed the peers.
         _ if cluster.members.len() == 1 && MAJORITY_INCIDENTS.iter().any(|it| it.0 == name) => {}
         "address-passes-to-namesake" => Box::pin(cluster.pass_address_to_namesake(machine)).await,
+        "wrong-names" => Box::pin(cluster.restart_with_wrong_names()).await,
+        "disk-lost-with-own-list" => Box::pin(cluster.lose_disk_with_own_list(machine)).await,
+        "old-majority-returns" => Box::pin(cluster.return_old_majority(machine)).await,
         "drill" => Box::pin(cluster.drill(machine)).await,
         "one-member-recovered" => Box::pin(cluster.recover_one_by_mistake(machine)).await,
         "disk-copies-start" => Box::pin(cluster.start_disk_copies()).await,
@@ -131,8 +149,8 @@ async fn disaster(cluster: &mut Cluster, name: &str) {
     match name {
         "backup-during-restart" => Box::pin(cluster.back_up_during_restart(machine)).await,
         "damaged-restart" => Box::pin(cluster.restart_damaged(roster)).await,
-        "force" => Box::pin(cluster.force(machine, roster)).await,
-        _ => Box::pin(cluster.restore_any(machine, roster)).await,
+        "force" => Box::pin(cluster.force(machine)).await,
+        _ => Box::pin(cluster.restore_any(machine)).await,
     }
     if let Some(client) = client {
         cluster.settle().await;

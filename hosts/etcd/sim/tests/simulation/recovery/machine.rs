@@ -35,7 +35,7 @@ impl Machine {
     pub(crate) fn new(run: &Arc<Run>, name: &str, address: String) -> Arc<Self> {
         let host = run.host(address.trim_end_matches(":2380"));
         let disk = Volume::default();
-        let process = Process::boot(&host, &disk);
+        let process = Process::new(host.boot(&disk));
         process.end();
         Arc::new(Self {
             run: run.clone(),
@@ -64,7 +64,11 @@ impl Machine {
     /// Ends the last process, and starts another.
     pub(crate) fn new_process(&self) -> Arc<Process> {
         self.process().end();
-        *lock(&self.process) = Process::boot(&self.host, &lock(&self.disk));
+        let run = Arc::downgrade(&self.run);
+        let user = self.address.clone();
+        let names = move |name: &str| lock(&run.upgrade()?.names).look_up(&user, name);
+        let platform = self.host.boot(&lock(&self.disk)).with_names(Arc::new(names));
+        *lock(&self.process) = Process::new(platform);
         self.process()
     }
 
@@ -116,9 +120,9 @@ impl Machine {
 }
 
 impl Process {
-    fn boot(host: &Host, volume: &Volume) -> Arc<Self> {
+    fn new(platform: machine::Process) -> Arc<Self> {
         Arc::new(Self {
-            platform: host.boot(volume),
+            platform,
             server: Mutex::default(),
             terminated: Notify::new(),
             error: OnceLock::new(),

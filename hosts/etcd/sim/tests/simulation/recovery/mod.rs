@@ -19,7 +19,9 @@ mod etcdctl;
 mod grpc;
 mod machine;
 mod maintenance;
+mod names;
 mod operator;
+mod pasts;
 mod remote;
 mod run;
 

@@ -12,6 +12,7 @@ use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
 use tokio::time::sleep;
 
 use super::client::History;
+use super::names::Names;
 
 /// What recovery promises.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -53,6 +54,7 @@ impl Verdict {
 pub(crate) struct Run {
     pub(crate) operator: Client<Verdict>,
     pub(crate) history: Mutex<History>,
+    pub(crate) names: Mutex<Names>,
     /// The generator of the current episode.
     random: Mutex<ChaCha8Rng>,
 }
@@ -60,7 +62,7 @@ pub(crate) struct Run {
 impl Run {
     pub(crate) fn new(operator: Client<Verdict>) -> Arc<Self> {
         let random = ChaCha8Rng::seed_from_u64(0).into();
-        Arc::new(Self { operator, history: Mutex::default(), random })
+        Arc::new(Self { operator, history: Mutex::default(), names: Mutex::default(), random })
     }
 
     pub(crate) fn reseed(&self, seed: u32) {

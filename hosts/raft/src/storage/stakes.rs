@@ -1,0 +1,66 @@
+//! What a group would lose if it gave way to a related one. It has a table of its own, whose one row is the format and
+//! then the [`Stakes`], in postcard.
+
+use std::collections::BTreeMap;
+
+use redb::{Database, WriteTransaction};
+use serde::{Deserialize, Serialize};
+
+use super::row::Row;
+use crate::RaftError;
+use crate::identity::Store;
+
+const ROW: Row = Row { table: "raft.stakes", format: 1 };
+
+/// How much depends on a group. Of two related groups, only one with the lower stake stops while it serves. Stored and
+/// sent in this layout.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug, Serialize, Deserialize)]
+pub(crate) enum Stake {
+    #[default]
+    Nothing,
+    /// The group may have acknowledged a client's write.
+    Writes,
+    /// The operator has chosen the group, by giving it more members, by resuming it, or by never stopping it.
+    Chosen,
+}
+
+/// Stored in this layout.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub(crate) struct Stakes {
+    /// The number of the start that has written the row. Earlier releases do not update the row, and a recovery leaves
+    /// it behind, so it holds only if that start was the store's last.
+    pub(crate) start: u32,
+    /// The stake since the group was founded or recovered.
+    pub(crate) own: Stake,
+    /// For each voter that has been absent, the stake since it was last heard. It counts against a group that is
+    /// recovered at that voter's address.
+    pub(crate) without: BTreeMap<u64, Stake>,
+}
+
+impl Stakes {
+    pub(crate) fn load(database: &Database) -> Result<Option<Self>, RaftError> {
+        ROW.load(database)
+    }
+
+    pub(crate) fn save(&self, write: &WriteTransaction) -> Result<(), redb::Error> {
+        ROW.save(write, self)
+    }
+
+    /// The stakes of a store that the operator resumes, so that what has stopped it does not stop it again.
+    pub(crate) fn resumed(store: Store, others: impl Iterator<Item = u64>) -> Self {
+        let without = others.map(|member| (member, Stake::Chosen)).collect();
+        Self { start: store.number, own: Stake::Writes, without }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn format_1() {
+        let stakes: Stakes = ROW.decode(include_bytes!("../../tests/fixtures/stakes-1")).unwrap();
+        let without = [(2, Stake::Nothing), (3, Stake::Chosen)].into();
+        assert_eq!(stakes, Stakes { start: 300, own: Stake::Writes, without });
+    }
+}
