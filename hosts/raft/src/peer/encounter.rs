@@ -85,7 +85,8 @@ impl Peer {
         let stops = match verdict {
             Verdict::Warn => false,
             Verdict::Wait => {
-                if self.stand_back(verdict) {
+                let has_lasted = self.stand_back(verdict);
+                if has_lasted && encounter.own.stake > Stake::Nothing {
                     warning = choices(encounter.relation);
                 }
                 false
@@ -163,7 +164,11 @@ impl Peer {
                 && card.standing == Standing::Serving
                 && envelope.is_for(self.settings.member.0);
         }
-        envelope.may_be_reply() && self.voters().votes(from.0) && !self.is_running(from.0)
+        let addresses = self.directory.address(from.0).zip(envelope.address());
+        envelope.may_be_reply()
+            && self.voters().votes(from.0)
+            && !self.is_running(from.0)
+            && addresses.is_none_or(|(listed, advertised)| listed == advertised)
     }
 
     /// The voter whose address the sender advertises, unless that voter still runs. The sender must have replied to
@@ -226,7 +231,7 @@ fn warning(encounter: Encounter) -> &'static str {
 /// What the operator must decide, when this member waits for a related group.
 fn choices(relation: Relation) -> &'static str {
     if relation == Relation::Older {
-        "not serving, because the group from before this member's recovery serves, and both have acknowledged writes. \
+        "not serving, because the group from before this member's recovery runs, and both have acknowledged writes. \
         Stopping all old members loses the writes that only they have; replacing this member loses the writes since its recovery"
     } else {
         "not serving, because a group that was recovered from this one runs, and this one has gone on without that member. \

@@ -8,7 +8,7 @@ pub(super) struct Encounter {
     pub(super) own: Side,
     pub(super) other: Side,
     pub(super) relation: Relation,
-    /// Whether this member has dialled one of its voters, and reached that process instead.
+    /// Whether this member has dialled one of its voters, and reached a process that advertises its address.
     pub(super) is_dialled: bool,
     /// Whether the newer of the two advertises the address of a member of the older group. Only then do they compete
     /// for the same clients: a wrong name look-up does not change what a process advertises.
