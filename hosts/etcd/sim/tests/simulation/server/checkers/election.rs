@@ -25,7 +25,7 @@ pub(crate) struct Acquired {
     pub(crate) leader: Option<LeaderKey>,
 }
 
-/// At some revision during the call, the caller's key was the oldest. A lock is a campaign without a value.
+/// At some revision during the call, the caller's key was the oldest. A lock is a campaign that sets no value.
 pub(crate) fn acquire(
     model: &mut Model,
     call: &Call,
@@ -50,7 +50,8 @@ pub(crate) fn acquire(
             && [&acquired.key, &key(&leader.name, kv.lease)] == [&kv.key; 2]
             && [0, kv.lease].contains(lease)
             && acquired.leader.as_ref().is_none_or(|it| *it == leader)
-            && states.iter().any(|it| it.get(&kv.key).is_some_and(|it| it.value == *value))
+            && (acquired.leader.is_none()
+                || states.iter().any(|it| it.get(&kv.key).is_some_and(|it| it.value == *value)))
     });
     Exclusion
         .require(is_right, || format!("{request:?} got {acquired:?}, the lock of {first:?}"))?;
