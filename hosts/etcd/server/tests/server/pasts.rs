@@ -262,20 +262,22 @@ async fn names_lead_to_other_clusters_during_a_restart() {
 
 #[tokio::test]
 async fn learner_is_not_ready() {
-    let (mut servers, mut peers, _) = production().await;
-    peers.push(free_address());
-    let mut joiner = member(4, &peers, JOIN);
-    joiner.spawn().logged("member started").await;
-    servers[2].signal("KILL").await;
+    // A leader promotes a learner only at a tick, so slow ticks give its probe the time to succeed.
+    let slow = "--heartbeat-interval 1000 --election-timeout 5000";
+    let peers = [free_address(), free_address()];
+    let mut founder = member(1, &peers[..1], slow);
+    founder.spawn().logged("member started").await;
     let leader = admin(&peers[0]);
-    let register = async || {
-        leader.promote().await.is_ok() && leader.register(MemberId(4), &peers[3]).await.is_ok()
-    };
+    eventually(async || leader.promote().await.is_ok()).await;
+    let mut joiner = member(2, &peers, &format!("{JOIN} {slow}"));
+    joiner.spawn().logged("member started").await;
+    let register = async || leader.register(MemberId(2), &peers[1]).await.is_ok();
     let ready = async {
         while joiner.http("GET /health", "").await.0 != 200 {
             assert_eq!(joiner.http("GET /livez", "").await.0, 200);
+            tokio::time::sleep(Duration::from_millis(10)).await;
         }
-        admin(&peers[3]).status().await.unwrap().state
+        admin(&peers[1]).status().await.unwrap().state
     };
     let ((), state) =
         tokio::join!(biased; eventually(register), timing::within("readiness", ready));
