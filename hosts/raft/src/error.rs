@@ -254,10 +254,15 @@ impl RaftError {
     /// Returns the error for a store that is barred with this text. Advice that an earlier release stored is replaced,
     /// because it may say to discard the only full copy.
     pub(crate) fn barred(why: String) -> Self {
-        if why == HALF_LEFT || why.contains("run `lessor-raft resume") {
+        if why == HALF_LEFT || why.contains(RESUME) {
             return Self::Barred(why);
         }
         let cause = why.split_once("; ").map_or(&*why, |(cause, _)| cause);
+        if cause.starts_with("this store was recovered") {
+            return Self::Barred(format!(
+                "{cause}, and each may have writes that the other lacks; to keep this store's, stop all old members and {RESUME}. Replacing this member loses them"
+            ));
+        }
         let cause = cause.trim_start_matches("this member was removed: ");
         Self::Barred(format!(
             "{cause}; {REPLACE}. If this is its newest store, and a copy or another group was in its way, stop those and {RESUME}"
@@ -288,5 +293,23 @@ impl OpenError {
             Self::Listen { .. } => Remedy::Restart,
             Self::Engine(error) => Remedy::of(error),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn recovered_store_that_release_0_1_4_has_barred_may_have_writes() {
+        let barred = |why: String| RaftError::barred(why).to_string();
+        let today = RaftError::StillServing(MemberId(2)).to_string();
+        assert_eq!(barred(today.clone()), today);
+        let released = today.replace(RESUME, "run `lessor-raft resume STORE`");
+        let advice = naming_store(&barred(released), Path::new("/it's"));
+        assert!(
+            advice.ends_with(r"resume '/it'\''s'`. Replacing this member loses them"),
+            "{advice}"
+        );
     }
 }

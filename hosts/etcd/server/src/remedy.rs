@@ -18,7 +18,12 @@ pub(crate) fn of_open(error: &OpenError, config: &Config) -> String {
         OpenError::Backend(BackendError::Foreign { .. }) => {
             advise(message, Remedy::Replace, config)
         }
-        OpenError::Backend(BackendError::Locked { .. }) | OpenError::Listen { .. } => message,
+        // This process may hold the lock itself, if it failed to close the store for a defragmentation.
+        OpenError::Backend(BackendError::Locked { path, .. }) => format!(
+            "{}: the lease store is open elsewhere; stop any other process that uses it, and restart this member",
+            path.display()
+        ),
+        OpenError::Listen { .. } => message,
         error => advise(message, error.remedy(), config),
     }
 }

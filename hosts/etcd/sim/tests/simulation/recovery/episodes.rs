@@ -34,7 +34,7 @@ const INCIDENTS: [(&str, u32); 6] = [
 
 /// So may these, which need a majority without the affected member.
 const MAJORITY_INCIDENTS: [(&str, u32); 12] = [
-    ("wrong-names", 10),
+    ("wrong-names", 18),
     ("disk-lost-with-own-list", 10),
     ("old-majority-returns", 12),
     ("address-passes-to-namesake", 12),

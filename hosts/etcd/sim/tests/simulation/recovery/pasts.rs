@@ -48,7 +48,8 @@ impl Cluster {
     /// All members restart while each look-up is slow, and one may be replaced meanwhile.
     pub(crate) async fn restart_with_slow_names(&self, machine: &Arc<Machine>) {
         let id = id_of(&self.roster().await, machine);
-        self.restart_all(SLOW_LOOK_UP, BTreeMap::new()).await;
+        self.crash_with_names(SLOW_LOOK_UP, BTreeMap::new()).await;
+        self.members.iter().for_each(|machine| self.spawn(machine, Start::Usual));
         self.settle().await;
         if self.members.len() > 1 && self.run.one_in(2) {
             self.crash(machine).await;
@@ -74,10 +75,15 @@ impl Cluster {
             let target = &other.members[(at + usize::from(is_shifted)) % places.len()];
             (self.members[at].address.clone(), target.address.clone())
         });
-        self.restart_all(Duration::ZERO, wrong.collect()).await;
+        self.crash_with_names(Duration::ZERO, wrong.collect()).await;
+        // A name is often wrong because its member has not started yet.
+        let late = if self.run.one_in(4) { 0 } else { count.min(places.len() - 1) };
+        let (late, early) = places.split_at(late);
+        early.iter().for_each(|at| self.spawn(&self.members[*at], Start::Usual));
         sleep(Duration::from_secs(8)).await;
         self.run.note("the names are right again");
         *lock(&self.run.names) = Names::default();
+        late.iter().for_each(|at| self.spawn(&self.members[*at], Start::Usual));
         let cause = "names led to another cluster";
         tokio::join!(
             biased;
@@ -151,13 +157,12 @@ impl Cluster {
         }
     }
 
-    async fn restart_all(&self, delay: Duration, wrong: BTreeMap<String, String>) {
+    async fn crash_with_names(&self, delay: Duration, wrong: BTreeMap<String, String>) {
         for machine in self.run.shuffled(&self.members) {
             self.crash(&machine).await;
         }
         self.run.note(format_args!("look-ups take {delay:?}; wrong names: {wrong:?}"));
         let users = self.members.iter().map(|it| it.address.clone()).collect();
         *lock(&self.run.names) = Names { users, delay, wrong };
-        self.members.iter().for_each(|machine| self.spawn(machine, Start::Usual));
     }
 }

@@ -55,6 +55,12 @@ impl StreamChecker {
             && self.watches.values().all(|watch| watch.is_current(model))
     }
 
+    /// The server ends a stream without an error only if it is half-closed, and has no watch left.
+    pub(crate) fn check_end(&self, is_half_closed: bool) -> Result<(), Violation> {
+        let is_idle = self.watches.is_empty() && self.sent.iter().all(|sent| self.is_ignored(sent));
+        Stream.require(is_half_closed && is_idle, || "a stream that is in use ends".to_owned())
+    }
+
     /// The watches that a client resumes on its next stream.
     pub(crate) fn into_watches(self) -> Vec<WatchChecker> {
         let requested = self.sent.into_iter().filter_map(|sent| match sent {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use lessor::MemberId;
+use lessor_etcd::proto::etcdserverpb::watch_request::RequestUnion;
 use lessor_etcd::proto::etcdserverpb::{
     DeleteRangeRequest, Member, PutRequest, RangeRequest, WatchCreateRequest, WatchRequest,
     WatchResponse,
@@ -143,12 +144,11 @@ async fn round(
             native::session(connection).await?;
             step("a deadline to end a stream");
             let timeout = Duration::from_millis(connection.client.pick(&[0, 50, 50, 1_000]));
-            let mut watch = connection.api.call::<WatchResponse>(
-                WATCH,
-                &WatchRequest::default(),
-                Some(timeout),
-            );
-            watch.next().await.map(drop)
+            let create = WatchCreateRequest { key: name, ..WatchCreateRequest::default() };
+            let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+            let mut watch = connection.api.call::<WatchResponse>(WATCH, &request, Some(timeout));
+            while watch.next().await?.is_ok() {}
+            Some(())
         }
     }
 }

@@ -96,12 +96,15 @@ impl<'a> WatchStream<'a> {
         }
     }
 
-    /// Checks the next response. Returns `None` if the stream has failed.
+    /// Checks the next response. Returns `None` if the stream has failed or ended.
     pub(super) async fn next(&mut self) -> Option<WatchResponse> {
-        let Self { connection, responses, checker, .. } = self;
+        let Self { connection, requests, responses, checker } = self;
         loop {
             let Some(response) = connection.disturb(responses.next()).await else { continue };
-            let response = response.expect("it ends with an error");
+            let Some(response) = response else {
+                connection.client.check(|_| checker.check_end(requests.is_none()));
+                return None;
+            };
             let call = connection.begin();
             connection.excuse_removal();
             connection.client.check(|model| match &response {
