@@ -172,14 +172,14 @@ async fn first_member_of_a_grown_cluster_loses_its_disk() {
         );
     }
 
-    // A stranger with the same name has data of its own.
-    let mut stranger = member(1, &[free_address()], "");
-    stranger.spawn().ready().await;
-    put(&stranger, "a", "", 0).await;
-    stranger.signal("KILL").await;
-    let mut stranger = copied(&stranger, member(1, &peers[..1], ""));
-    stranger.spawn().logged("it is of another group").await;
-    assert_serve(&[stranger], 1).await;
+    // An unrelated member with the same name has data of its own.
+    let mut unrelated = member(1, &[free_address()], "");
+    unrelated.spawn().ready().await;
+    put(&unrelated, "a", "", 0).await;
+    unrelated.signal("KILL").await;
+    let mut unrelated = copied(&unrelated, member(1, &peers[..1], ""));
+    unrelated.spawn().logged("it is of another group").await;
+    assert_serve(&[unrelated], 1).await;
     assert_serve(&servers[1..], 20).await;
 }
 
