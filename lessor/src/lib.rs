@@ -27,6 +27,9 @@
 //! # Ok(()) }
 //! ```
 //!
+//! If you know etcd's package, its `Lessor` interface is `driver::Handle` here. You can search these docs for etcd's
+//! names, and `docs/use/etcd-lease.md` in the repository has a program that uses them all.
+//!
 //! # Layers
 //!
 //! ```text

@@ -28,6 +28,8 @@ pub(crate) struct Store {
     /// any item.
     changed: BTreeMap<LeaseId, u64>,
     lost: u64,
+    /// The index of each lease's last grant, revoke or checkpoint.
+    record_changed: BTreeMap<LeaseId, u64>,
     /// The index of the latest snapshot.
     whole: u64,
 }
@@ -44,6 +46,7 @@ impl Store {
             installed: None,
             changed: BTreeMap::new(),
             lost: 0,
+            record_changed: BTreeMap::new(),
             whole: 0,
         };
         store.log.restore(0, &stored.snapshot);
@@ -63,6 +66,18 @@ impl Store {
         let Some(proposal) = entry.proposal.as_ref().filter(|of| of.term == entry.term) else {
             return;
         };
+        match &proposal.command {
+            Command::Grant { id, .. } | Command::Revoke { id } => {
+                self.record_changed.insert(*id, index);
+            }
+            Command::Checkpoint { checkpoints } => {
+                self.record_changed.extend(checkpoints.iter().map(|it| (it.id, index)));
+            }
+            Command::Attach { .. }
+            | Command::Claim { .. }
+            | Command::Detach { .. }
+            | Command::Host(_) => {}
+        }
         let mut change = |id: &LeaseId| {
             self.changed.insert(*id, index);
         };
@@ -109,8 +124,8 @@ impl Store {
     ) -> u64 {
         let of = |id: &LeaseId| self.changed.get(id).copied().unwrap_or(0);
         let last = match request {
+            Request::Renew { id } => self.record_changed.get(id).copied().unwrap_or(0),
             Request::Grant { id: Some(id), .. }
-            | Request::Renew { id }
             | Request::Lookup { id }
             | Request::TimeToLive { id }
             | Request::Items { id, .. } => of(id),

@@ -74,7 +74,7 @@ pub enum BackendError {
     Io {
         /// The file.
         path: PathBuf,
-        /// The operation that failed: open, create, read or write.
+        /// The operation that failed, such as open, create, read or write.
         doing: &'static str,
         /// The underlying error.
         #[source]

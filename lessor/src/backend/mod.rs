@@ -1,6 +1,7 @@
 //! Lease storage: the [`Backend`] trait, with implementations in memory and on redb.
 
 mod error;
+mod lock_check;
 mod memory;
 #[cfg(feature = "redb")]
 mod redb;
@@ -8,6 +9,7 @@ mod retry;
 mod store;
 
 pub use self::error::BackendError;
+pub use self::lock_check::LockCheck;
 pub use self::memory::MemoryBackend;
 #[cfg(feature = "redb")]
 pub use self::redb::{Files, HostTables, IsAt, OpenFile, RedbBackend};

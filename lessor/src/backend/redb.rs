@@ -207,6 +207,7 @@ impl RedbBackend {
     ///
     /// A second function replaces the first. The default does nothing.
     #[must_use]
+    #[doc(alias = "RangeDeleter", alias = "SetRangeDeleter")]
     pub fn range_deleter(
         mut self,
         deleter: impl FnMut(&WriteTransaction, &RangeDelete) -> Result<(), String> + Send + 'static,

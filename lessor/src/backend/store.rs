@@ -1,12 +1,13 @@
 //! The storage interface.
 
 use super::error::BackendError;
+use super::lock_check::LockCheck;
 use crate::{Digest, LeaseId, LogIndex, Snapshot, StateAt, Transaction};
 
 /// A durable store of one member's leases.
 ///
-/// Its calls may block, except [`defer`](Self::defer). The [driver](crate::driver) makes them through
-/// [`Runtime::run_blocking`](crate::driver::Runtime::run_blocking), one at a time.
+/// Its destructor and its methods may block, except [`defer`](Self::defer). The [driver](crate::driver) calls them one at
+/// a time, outside of the async threads.
 ///
 /// **Only one engine at a time may open a store.** Renews commit nothing, so two engines would not notice each other,
 /// and could each grant the same lock. [`BackendSuite`](crate::testing::BackendSuite) checks this and the other rules.
@@ -78,6 +79,9 @@ use crate::{Digest, LeaseId, LogIndex, Snapshot, StateAt, Transaction};
 pub trait Backend: Send + 'static {
     /// Reads the whole store.
     ///
+    /// No commit of an earlier engine may take effect after this call. On a database server one can: a `COMMIT` whose
+    /// connection broke may still be running. So wait for such a commit, or make it fail.
+    ///
     /// # Errors
     ///
     /// Any fault that prevents reading all of it. Nothing stored was changed.
@@ -91,12 +95,23 @@ pub trait Backend: Send + 'static {
     /// error the outcome is unknown, and the caller must not commit again.
     fn commit(&mut self, transaction: Transaction) -> Result<(), BackendError>;
 
+    /// Returns a check that the store still has its lock, if it can lose that lock while it is open, as on a database
+    /// server. The default returns none, which is right for a file.
+    ///
+    /// The driver calls this once, after `load`. It then answers a renew or a read only after a check that began after
+    /// the request arrived, and ends if a check fails. Concurrent requests share a check. A store that wraps another
+    /// must forward this call.
+    fn lock_check(&mut self) -> Option<LockCheck> {
+        None
+    }
+
     /// Applies the transaction in memory, in place of a [`commit`](Self::commit), and returns whether it did. The
     /// default never does.
     ///
-    /// The driver calls this on its own task and then responds to clients, so it must neither block nor take long. Use
-    /// it only with a log that is durable, and that delivers its entries again after a crash. Every later call must see
-    /// the transaction, and the next `commit` or [`flush`](Self::flush) must store it.
+    /// The driver calls this on its own task, followed by [`take_replies`](Self::take_replies) if it returns true. So
+    /// those two calls must neither block nor take long. Defer only with a log that is durable, and that delivers its
+    /// entries again after a crash. Every later call must see the transaction, and the next `commit` or
+    /// [`flush`](Self::flush) must store it.
     fn defer(&mut self, transaction: &Transaction) -> bool {
         let _ = transaction;
         false
@@ -164,6 +179,10 @@ impl<B: Backend + ?Sized> Backend for Box<B> {
 
     fn commit(&mut self, transaction: Transaction) -> Result<(), BackendError> {
         (**self).commit(transaction)
+    }
+
+    fn lock_check(&mut self) -> Option<LockCheck> {
+        (**self).lock_check()
     }
 
     fn defer(&mut self, transaction: &Transaction) -> bool {

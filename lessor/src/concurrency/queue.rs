@@ -70,3 +70,17 @@ impl Queue {
 
 /// Tokens are padded, so that key order is token order.
 const DIGITS: usize = 20;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::limits::MAX_VALUE_BYTES;
+    use crate::testing::store_model::MAX_QUEUE_ITEM_BYTES;
+
+    #[test]
+    fn longest_item_has_the_documented_length() {
+        let queue = Queue::new("election", &[0; MAX_NAME_BYTES]).unwrap();
+        let item = queue.announcement(LogIndex(u64::MAX), &[0; MAX_VALUE_BYTES]);
+        assert_eq!(item.key().len(), MAX_QUEUE_ITEM_BYTES);
+    }
+}

@@ -17,19 +17,21 @@ use super::error::DriverError;
 use super::exit::ExitSender;
 use super::flush::FlushTimer;
 use super::handle::{self, Handle};
+use super::lock_gate::LockGate;
 use super::log::{Log, LogError, LogEvent};
 #[cfg(feature = "metrics")]
 use super::metrics;
 use super::observer::Observer;
+use super::off_thread::OffThread;
 use super::runtime::Runtime;
 use super::snapshot::SnapshotRequest;
 use super::subscribers::Subscribers;
 use super::watchers::Watchers;
-use crate::backend::{Backend, BackendError, DeletionRetry, Undeleted};
+use crate::backend::{Backend, BackendError, DeletionRetry, LockCheck, Stored, Undeleted};
 use crate::knobs;
 use crate::{
-    Config, Instant, LeaseId, LogContract, LogIndex, Member, MemberInput, Output, RequestError,
-    Response, StateAt, Ticket, Transaction,
+    Config, Confirmation, Instant, LeaseId, LogContract, LogIndex, Member, MemberInput, Output,
+    RequestError, Response, StateAt, Ticket, Transaction,
 };
 
 /// Runs one [`Member`] on a runtime, a backend and a log.
@@ -54,7 +56,9 @@ pub struct Driver<R, B, L> {
     runtime: Arc<R>,
     config: Config,
     /// `None` while a blocking job owns it.
-    backend: Option<B>,
+    backend: Option<OffThread<B>>,
+    /// `None` if the store cannot lose its lock.
+    lock: Option<LockGate>,
     log: L,
     contract: LogContract,
     member: Member,
@@ -106,38 +110,51 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
         backend: B,
         log: L,
     ) -> impl Future<Output = Result<(Handle, Self), DriverError>> + Send {
+        let backend = OffThread::new(&runtime, backend);
         Self::load(config, runtime, backend, log)
     }
 
     async fn load(
         config: &Config,
         runtime: R,
-        mut backend: B,
+        mut backend: OffThread<B>,
         mut log: L,
     ) -> Result<(Handle, Self), DriverError> {
-        config.check()?;
-        let load = move || (backend.load(), backend);
-        let (stored, backend) = runtime.run_blocking(load).await;
-        let stored = stored?;
-        let digest = stored.digest;
-        let id_salt = config.id_salt.unwrap_or(stored.id_salt);
-        let stored = StateAt::from(stored);
-        let config = config.clone().with_id_salt(id_salt);
-        let member = Member::new(&config, &stored)?;
-        let found = member.lessor().digest();
-        if found != digest {
-            return Err(DriverError::Digest { stored: digest, found });
+        if let Err(error) = config.check() {
+            backend.close(&runtime).await;
+            return Err(error.into());
         }
-        info!(target: TARGET, applied = stored.applied.0, leases = member.lessor().len(), "lease engine opened");
-        log.start(stored.applied).map_err(DriverError::Log)?;
+        let load = move || {
+            let loaded = backend.load().map(|stored| {
+                let check = backend.lock_check().map(|check| backend.beside(check));
+                (stored, backend.undeleted(), check)
+            });
+            (loaded, backend)
+        };
+        let (loaded, backend) = runtime.run_blocking(load).await;
+        let (stored, undeleted, check) = match loaded {
+            Ok(loaded) => loaded,
+            Err(error) => {
+                backend.close(&runtime).await;
+                return Err(error.into());
+            }
+        };
+        let (config, member) = match recover(config, stored, &mut log) {
+            Ok(recovered) => recovered,
+            Err(error) => {
+                close_store(&runtime, Some(backend), check).await;
+                return Err(error);
+            }
+        };
         let runtime = Arc::new(runtime);
         let (handle, ends) = handle::handle(config.queue.get() as usize, &runtime);
         let mut driver = Self {
             runtime,
             config,
             backend: Some(backend),
+            lock: check.map(LockGate::new),
             log,
-            contract: LogContract::new(stored.applied),
+            contract: LogContract::new(member.applied()),
             watchers: Watchers::new(&member),
             member,
             observer: None,
@@ -162,7 +179,7 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
             #[cfg(feature = "metrics")]
             metrics: metrics::Metrics::new(),
         };
-        driver.log_undeleted();
+        driver.log_undeleted(undeleted);
         let undeleted = driver.undeleted.len();
         driver.retry.handle_committed(driver.runtime.now(), undeleted);
         Ok((handle, driver))
@@ -196,27 +213,45 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
             Err(error) => error!(target: TARGET, %error, "lease engine failed"),
         }
         self.end.declare(outcome.clone());
-        if outcome.as_ref().is_err_and(|error| matches!(**error, DriverError::Aborted)) {
-            return outcome;
+        if !outcome.as_ref().is_err_and(|error| matches!(**error, DriverError::Aborted)) {
+            self.close().await;
         }
-        self.close().await;
+        // An abort leaves the store open. Handles learn of the exit only once it is closed, so that they can reopen it.
+        let check = self.lock.as_mut().and_then(LockGate::take_idle);
+        let backend = self.backend.take();
+        let runtime = self.runtime.clone();
+        let _end = self.into_exit();
+        close_store(&*runtime, backend, check).await;
         outcome
+    }
+
+    /// Drops the log and fails all calls.
+    fn into_exit(self) -> ExitSender {
+        self.end
     }
 
     /// Closes the log and the store. That waits for the disk and for a leadership transfer, so an abort cuts it short.
     /// Calls fail in the meantime.
     async fn close(&mut self) {
-        let Self { runtime, backend, log, observer, job, calls, aborted, .. } = self;
+        let Self { runtime, backend, lock, log, observer, job, calls, aborted, .. } = self;
         let closed = async {
             // The store must be closed before it can be reopened, even if a commit outlived the log.
             if let Some(job) = job.take() {
-                *backend = Some(job.await.1);
+                *backend = Some(job.await.backend);
             }
             log.close().await;
             // Flushes a flight recorder.
             drop(observer.take());
+            let check = match lock.take() {
+                Some(lock) => lock.finish().await,
+                None => None,
+            };
             let backend = backend.take();
-            runtime.run_blocking(move || drop(backend)).await;
+            let close = move || {
+                backend.into_iter().for_each(OffThread::drop_here);
+                check.into_iter().for_each(OffThread::drop_here);
+            };
+            runtime.run_blocking(close).await;
         };
         let aborted = async {
             while !aborted.load(Ordering::Acquire) {
@@ -270,7 +305,8 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
             let wake = self.wait().await;
             self.now = None;
             match wake {
-                Wake::Backend(backend, done) => self.handle_job(backend, done)?,
+                Wake::Backend(finished) => self.handle_job(finished)?,
+                Wake::LockChecked(confirmation) => self.log.confirm(confirmation?),
                 Wake::Log(event) => match event.map_err(DriverError::Log)?.into_input() {
                     Some(input) => self.handle_log_input(input)?,
                     None => self.snapshot.request(),
@@ -331,16 +367,15 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
         self.log.resign();
     }
 
-    fn handle_job(
-        &mut self,
-        mut backend: B,
-        done: Result<Done, BackendError>,
-    ) -> Result<(), DriverError> {
-        self.replies = backend.take_replies().into_iter().collect();
+    fn handle_job(&mut self, finished: Finished<B>) -> Result<(), DriverError> {
+        let Finished { backend, done, replies, undeleted } = finished;
+        self.replies = replies.into_iter().collect();
         self.backend = Some(backend);
         self.job = None;
         let done = done?;
-        self.log_undeleted();
+        if let Some(undeleted) = undeleted {
+            self.log_undeleted(undeleted);
+        }
         let now = self.now();
         let undeleted = self.undeleted.len();
         match done {
@@ -418,7 +453,10 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
                     self.contract.handle_proposal(&proposal);
                     self.log.propose(proposal);
                 }
-                Output::Confirm(confirmation) => self.log.confirm(confirmation),
+                Output::Confirm(confirmation) => match &mut self.lock {
+                    Some(lock) => lock.push(&*self.runtime, confirmation),
+                    None => self.log.confirm(confirmation),
+                },
                 Output::Campaign => self.log.campaign(),
                 Output::Resign => self.log.resign(),
                 Output::Commit(transaction) => self.commit(transaction),
@@ -452,8 +490,11 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
         debug!(target: TARGET, applied = applied.0, changes = transaction.changes.len(), "committing");
         #[cfg(feature = "metrics")]
         self.metrics.commit_begins(&*self.runtime);
-        if let Some(backend) = self.backend.take_if(|backend| backend.defer(&transaction)) {
-            self.job = Some(Box::pin(std::future::ready((Ok(Done::Deferred(applied)), backend))));
+        if let Some(mut backend) = self.backend.take_if(|backend| backend.defer(&transaction)) {
+            let replies = backend.take_replies();
+            let done = Ok(Done::Deferred(applied));
+            let finished = Finished { backend, done, replies, undeleted: None };
+            self.job = Some(Box::pin(std::future::ready(finished)));
             return;
         }
         self.with_backend(move |backend| {
@@ -467,14 +508,17 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
         work: impl FnOnce(&mut B) -> Result<Done, BackendError> + Send + 'static,
     ) {
         let mut backend = self.backend.take().expect("no backend job is in flight");
-        let work = self.runtime.run_blocking(move || (work(&mut backend), backend));
+        let work = self.runtime.run_blocking(move || {
+            let done = work(&mut backend);
+            let replies = backend.take_replies();
+            let undeleted = done.is_ok().then(|| backend.undeleted());
+            Finished { backend, done, replies, undeleted }
+        });
         self.job = Some(Box::pin(work));
     }
 
     /// Reports the leases whose items could not be deleted, each once.
-    fn log_undeleted(&mut self) {
-        let Some(backend) = &self.backend else { return };
-        let undeleted = backend.undeleted();
+    fn log_undeleted(&mut self, undeleted: Vec<Undeleted>) {
         for Undeleted { lease, items, reason } in &undeleted {
             if self.undeleted.binary_search(lease).is_err() {
                 error!(target: TARGET, %lease, items, reason, "cannot delete a lease's items; will retry");
@@ -510,6 +554,13 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
                 None => std::future::pending().await,
             }
         };
+        let has_lock = self.lock.is_some();
+        let checked = async {
+            match &mut self.lock {
+                Some(lock) => lock.passed(&*self.runtime).await,
+                None => std::future::pending().await,
+            }
+        };
         let observed = poll_fn(|cx| {
             if let Some(observer) = &mut self.observer {
                 observer.waits(cx.waker());
@@ -520,8 +571,9 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
         let mut calls = Vec::new();
         tokio::select! {
             biased;
-            (done, backend) = worked => Wake::Backend(backend, done),
+            finished = worked => Wake::Backend(finished),
             event = self.log.next() => Wake::Log(event),
+            confirmation = checked, if has_lock => Wake::LockChecked(confirmation),
             () = std::future::ready(()), if self.commits => Wake::Commit,
             () = timeout => Wake::Timeout,
             () = retry => Wake::Retry,
@@ -657,9 +709,44 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
     }
 }
 
+/// Rebuilds the member from its store, and starts the log there.
+fn recover(
+    config: &Config,
+    stored: Stored,
+    log: &mut impl Log,
+) -> Result<(Config, Member), DriverError> {
+    let digest = stored.digest;
+    let id_salt = config.id_salt.unwrap_or(stored.id_salt);
+    let stored = StateAt::from(stored);
+    let config = config.clone().with_id_salt(id_salt);
+    let member = Member::new(&config, &stored)?;
+    let found = member.lessor().digest();
+    if found != digest {
+        return Err(DriverError::Digest { stored: digest, found });
+    }
+    info!(target: TARGET, applied = stored.applied.0, leases = member.lessor().len(), "lease engine opened");
+    log.start(stored.applied).map_err(DriverError::Log)?;
+    Ok((config, member))
+}
+
+/// Closes the store first, because the check may hold its lock.
+async fn close_store<B: Backend>(
+    runtime: &impl Runtime,
+    backend: Option<OffThread<B>>,
+    check: Option<OffThread<LockCheck>>,
+) {
+    if let Some(backend) = backend {
+        backend.close(runtime).await;
+    }
+    if let Some(check) = check {
+        check.close(runtime).await;
+    }
+}
+
 /// Why the driver woke up.
 enum Wake<B> {
-    Backend(B, Result<Done, BackendError>),
+    Backend(Finished<B>),
+    LockChecked(Result<Confirmation, BackendError>),
     Log(Result<LogEvent, LogError>),
     Timeout,
     Retry,
@@ -667,6 +754,15 @@ enum Wake<B> {
     Calls(Vec<Call>),
     Commit,
     Apply,
+}
+
+/// A backend job that has ended, with what the store reported after it.
+struct Finished<B> {
+    backend: OffThread<B>,
+    done: Result<Done, BackendError>,
+    replies: Vec<(LogIndex, Vec<u8>)>,
+    /// `None` if the store was not asked.
+    undeleted: Option<Vec<Undeleted>>,
 }
 
 /// The result of a backend job.
@@ -684,8 +780,7 @@ enum Done {
 }
 
 /// A blocking job, which returns the backend with its result.
-type BackendJob<B> =
-    Pin<Box<dyn Future<Output = (Result<Done, BackendError>, B)> + Send + 'static>>;
+type BackendJob<B> = Pin<Box<dyn Future<Output = Finished<B>> + Send + 'static>>;
 
 /// The `tracing` target. Log filters name the public module, not this private one.
 const TARGET: &str = "lessor::driver";

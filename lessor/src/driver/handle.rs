@@ -28,6 +28,7 @@ use crate::{
 /// future of a request is dropped, the request may still be executed, but no longer counts towards the limit. When the
 /// last handle is dropped, the engine stops as by [`stop`](Self::stop).
 #[derive(Clone, Debug)]
+#[doc(alias = "Lessor")]
 pub struct Handle {
     pub(super) calls: mpsc::UnboundedSender<Call>,
     engine: Arc<Engine>,
@@ -95,6 +96,7 @@ impl Handle {
     /// # Errors
     ///
     /// [`Error::LeaseExists`], [`Error::TtlTooLarge`], or an error that any call can return ([`CallError`]).
+    #[doc(alias = "Grant")]
     pub async fn grant(
         &self,
         id: Option<LeaseId>,
@@ -131,6 +133,7 @@ impl Handle {
     /// # Errors
     ///
     /// [`Error::LeaseNotFound`], or an error that any call can return.
+    #[doc(alias = "Revoke")]
     pub async fn revoke(&self, id: LeaseId) -> Result<LogIndex, CallError> {
         self.applied(Request::Revoke { id }).await
     }
@@ -141,6 +144,7 @@ impl Handle {
     /// # Errors
     ///
     /// [`Error::LeaseNotFound`], or an error that any call can return.
+    #[doc(alias = "Renew")]
     pub async fn renew(&self, id: LeaseId) -> Result<Ttl, CallError> {
         let Response::Renewed { ttl } = self.request(Request::Renew { id }).await? else {
             unreachable!("unexpected response to Renew")
@@ -154,6 +158,7 @@ impl Handle {
     /// # Errors
     ///
     /// [`Error::LeaseNotFound`], [`Error::EmptyItem`], or an error that any call can return.
+    #[doc(alias = "Attach")]
     pub async fn attach(
         &self,
         id: LeaseId,
@@ -194,6 +199,7 @@ impl Handle {
     /// # Errors
     ///
     /// [`Error::LeaseNotFound`], or an error that any call can return.
+    #[doc(alias = "Detach")]
     pub async fn detach(
         &self,
         id: LeaseId,
@@ -225,6 +231,7 @@ impl Handle {
     /// # Errors
     ///
     /// Only the errors that any call can return; see `CallError`.
+    #[doc(alias = "Lookup")]
     pub async fn lookup(&self, id: LeaseId) -> Result<Option<LeaseStatus>, CallError> {
         let Response::Lookup(status) = self.request(Request::Lookup { id }).await? else {
             unreachable!("unexpected response to Lookup")
@@ -271,6 +278,7 @@ impl Handle {
     /// # Errors
     ///
     /// Only the errors that any call can return; see `CallError`.
+    #[doc(alias = "Leases")]
     pub async fn leases(
         &self,
         order: LeaseOrder,
@@ -290,6 +298,7 @@ impl Handle {
     /// # Errors
     ///
     /// Only the errors that any call can return; see `CallError`.
+    #[doc(alias = "GetLease")]
     pub async fn lease_of(&self, item: impl Into<Item>) -> Result<Option<LeaseId>, CallError> {
         let Response::LeaseOf(holder) =
             self.request(Request::LeaseOf { item: item.into() }).await?
@@ -304,6 +313,7 @@ impl Handle {
     /// # Errors
     ///
     /// An error that any call can return, such as [`RequestError::Unknown`] if the member is not promoted in time.
+    #[doc(alias = "Promote")]
     pub async fn promote(&self) -> Result<(), CallError> {
         self.done(Request::Promote).await
     }
@@ -313,6 +323,7 @@ impl Handle {
     /// # Errors
     ///
     /// An error that any call can return, such as [`RequestError::Unknown`] if the member is not demoted in time.
+    #[doc(alias = "Demote")]
     pub async fn demote(&self) -> Result<(), CallError> {
         self.done(Request::Demote).await
     }
@@ -322,6 +333,7 @@ impl Handle {
     /// # Errors
     ///
     /// Fails if the engine has ended. A remote client cannot subscribe, and gets [`Error::EmptyItem`].
+    #[doc(alias = "ExpiredLeasesC")]
     pub async fn expired(&self) -> Result<Expired, CallError> {
         let (sender, batches) = mpsc::channel(crate::knobs::EXPIRED_BATCHES.get());
         let (reply, ready) = oneshot::channel();
@@ -347,6 +359,7 @@ impl Handle {
     /// # Errors
     ///
     /// The error with which the engine ended earlier, if it did.
+    #[doc(alias = "Stop")]
     pub async fn stop(&self) -> Result<(), Arc<DriverError>> {
         // A stop needs no permit. The send fails if the engine has already exited.
         let _ = self.calls.send(Call::Stop);
@@ -355,7 +368,7 @@ impl Handle {
 
     /// Ends the engine immediately. Requests without a response may or may not be executed, and calls fail with
     /// [`DriverError::Aborted`]. It does not wait for a commit in flight, which may still reach the store. Until then
-    /// the store stays locked.
+    /// the store stays locked. Otherwise [`stop`](Self::stop) returns once the store is closed.
     pub fn abort(&self) {
         self.engine.aborted.store(true, Ordering::Release);
         // Wakes the engine.

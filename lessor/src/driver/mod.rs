@@ -23,10 +23,12 @@ mod flush;
 mod forward;
 mod handle;
 mod keep_alive;
+mod lock_gate;
 mod log;
 #[cfg(feature = "metrics")]
 mod metrics;
 mod observer;
+mod off_thread;
 #[cfg(feature = "redb")]
 mod open;
 mod pinned;

@@ -38,6 +38,7 @@ use crate::backend::RedbBackend;
 /// # Panics
 ///
 /// If called outside of a tokio runtime, or in one whose timers are not enabled.
+#[doc(alias = "NewLessor", alias = "Recover")]
 pub async fn open(path: impl AsRef<Path>, config: Config) -> Result<Handle, DriverError> {
     // Check the settings first, so that invalid ones create no store.
     config.check()?;

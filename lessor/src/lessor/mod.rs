@@ -353,6 +353,7 @@ impl Lessor {
     /// # Errors
     ///
     /// The first inconsistency in the snapshot. The state is unchanged.
+    #[doc(alias = "Recover")]
     pub fn recover(&mut self, now: Instant, snapshot: &Snapshot) -> Result<(), SnapshotError> {
         let mut table = self.table.emptied(snapshot.leases.len());
         let mut digest = Digest::default();

@@ -40,7 +40,7 @@ impl Member {
         self.stats.clear();
         if let Some((term, sequence)) = self.queue.partial() {
             let result = self.lessor.resume_apply(now);
-            self.outbox.touch_all(self.lessor.moved_from(), self.applied().next());
+            self.outbox.touch_items(self.lessor.moved_from(), self.applied().next());
             self.drain_effects(now);
             if result == Ok(false) {
                 // Renews may be waiting for the newly received entries.
@@ -77,7 +77,7 @@ impl Member {
             let granted = super::stats::ttl_if_granted(&command);
             let decides_on = command.decides_on();
             let result = self.lessor.begin(now, command);
-            self.outbox.touch_all(self.lessor.moved_from(), entry.index);
+            self.outbox.touch_items(self.lessor.moved_from(), entry.index);
             #[cfg(feature = "metrics")]
             self.stats.granted.extend(granted.filter(|_| result.is_ok()));
             self.drain_effects(now);

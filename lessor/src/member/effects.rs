@@ -102,7 +102,7 @@ impl Member {
             Err(Error::NotPrimary) => return self.fail(ticket, self.not_primary()),
             Err(error) => Err(error.into()),
         };
-        let after = self.outbox.touched(id);
+        let after = self.outbox.record_touched(id);
         let deadline = deadline.unwrap_or(now.saturating_add(self.settings.request_timeout));
         self.outbox.answer(ticket, answer, after, deadline);
     }

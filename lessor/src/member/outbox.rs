@@ -5,6 +5,8 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use core::ops::Bound;
 
+#[cfg(feature = "recording")]
+use crate::recording::state as record;
 use crate::{
     Change, Checkpoint, Command, Instant, LeaseId, LogIndex, Output, RequestError, Response,
     Ticket, Transaction, Write,
@@ -25,13 +27,21 @@ pub(crate) struct Outbox {
     durable: LogIndex,
     /// The maximum number of leases pruned, or changes merged, per step.
     batch_limit: usize,
-    /// The index of each lease's last change, if not yet durable.
-    touched: BTreeMap<LeaseId, LogIndex>,
+    /// The indexes of each lease's last changes, if not yet durable.
+    touched: BTreeMap<LeaseId, Touched>,
     /// Where pruning of `touched` resumes; `None` if it is complete.
     prune_cursor: Option<LeaseId>,
     /// The indexes of the last item removal and of the last snapshot install.
     detached: LogIndex,
     replaced: LogIndex,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Touched {
+    /// The last change of the lease's record or its items.
+    last: LogIndex,
+    /// The last grant, revoke or checkpoint.
+    record: LogIndex,
 }
 
 #[derive(Clone, Debug)]
@@ -216,27 +226,43 @@ impl Outbox {
     /// Notes that a command at this index changes leases.
     pub(crate) fn touch(&mut self, command: &Command, at: LogIndex) {
         match command {
-            Command::Grant { id, .. } | Command::Attach { id, .. } | Command::Claim { id, .. } => {
-                self.touch_all(&[*id], at);
+            Command::Grant { id, .. } => self.touch_record(*id, at),
+            Command::Revoke { id } => {
+                self.touch_record(*id, at);
+                self.detached = at;
             }
-            Command::Revoke { id } | Command::Detach { id, .. } => {
-                self.touch_all(&[*id], at);
+            Command::Attach { id, .. } | Command::Claim { id, .. } => self.touch_items(&[*id], at),
+            Command::Detach { id, .. } => {
+                self.touch_items(&[*id], at);
                 self.detached = at;
             }
             Command::Host(command) => {
-                self.touch_all(command.lease.as_slice(), at);
+                self.touch_items(command.lease.as_slice(), at);
                 if command.lease.is_none() {
                     self.detached = at;
                 }
             }
             Command::Checkpoint { checkpoints } => {
-                self.touched.extend(checkpoints.iter().map(|checkpoint| (checkpoint.id, at)));
+                let touched = Touched { last: at, record: at };
+                self.touched.extend(checkpoints.iter().map(|checkpoint| (checkpoint.id, touched)));
             }
         }
     }
 
-    pub(crate) fn touch_all(&mut self, leases: &[LeaseId], at: LogIndex) {
-        self.touched.extend(leases.iter().map(|id| (*id, at)));
+    fn touch_record(&mut self, id: LeaseId, at: LogIndex) {
+        self.touched.insert(id, Touched { last: at, record: at });
+        self.resume_pruning();
+    }
+
+    /// Notes that these leases gain or lose items.
+    pub(crate) fn touch_items(&mut self, leases: &[LeaseId], at: LogIndex) {
+        for id in leases {
+            self.touched.entry(*id).or_default().last = at;
+        }
+        self.resume_pruning();
+    }
+
+    fn resume_pruning(&mut self) {
         if self.prune_cursor.is_some() {
             self.prune();
         }
@@ -247,7 +273,7 @@ impl Outbox {
         let from = self.prune_cursor.map_or(Bound::Unbounded, Bound::Excluded);
         let behind = self.touched.range((from, Bound::Unbounded));
         let some: Vec<(LeaseId, LogIndex)> =
-            behind.take(self.batch_limit).map(|(id, at)| (*id, *at)).collect();
+            behind.take(self.batch_limit).map(|(id, touched)| (*id, touched.last)).collect();
         self.prune_cursor =
             some.last().filter(|_| some.len() == self.batch_limit).map(|(id, _)| *id);
         for (id, at) in some {
@@ -264,7 +290,12 @@ impl Outbox {
 
     /// The index of a lease's last change. May be lower once that change is durable.
     pub(crate) fn touched(&self, id: LeaseId) -> LogIndex {
-        self.touched.get(&id).copied().unwrap_or_default().max(self.replaced)
+        self.touched.get(&id).copied().unwrap_or_default().last.max(self.replaced)
+    }
+
+    /// As [`touched`](Self::touched), without the changes of items. A renew reports none of those.
+    pub(crate) fn record_touched(&self, id: LeaseId) -> LogIndex {
+        self.touched.get(&id).copied().unwrap_or_default().record.max(self.replaced)
     }
 
     /// The index of the last item removal, on which a "no holder" response depends.
@@ -274,12 +305,77 @@ impl Outbox {
 }
 
 #[cfg(feature = "recording")]
-crate::recording::state::convert!(Queued, Queued { output, after, deadline });
+record::convert!(Queued, Queued { output, after, deadline });
+
 #[cfg(feature = "recording")]
-crate::recording::state::convert!(Outbox, Outbox {
-    position, first_deadline, batched, committing, durable, batch_limit, touched, prune_cursor, detached, replaced;
-    each queue
-});
+impl Outbox {
+    pub(super) fn to_record(&self) -> record::Outbox {
+        let Self {
+            position,
+            first_deadline,
+            committing,
+            durable,
+            batch_limit,
+            prune_cursor,
+            detached,
+            replaced,
+            ..
+        } = *self;
+        record::Outbox {
+            queue: self.queue.iter().map(Into::into).collect(),
+            batched: self.batched.clone(),
+            touched: self.touched.iter().map(|(id, touched)| (*id, touched.last)).collect(),
+            position,
+            first_deadline,
+            committing,
+            durable,
+            batch_limit,
+            prune_cursor,
+            detached,
+            replaced,
+        }
+    }
+
+    /// Takes each lease's last change for one of its record, until [`set_record_changes`](Self::set_record_changes).
+    pub(super) fn from_record(record: record::Outbox) -> Self {
+        let record::Outbox {
+            position,
+            first_deadline,
+            committing,
+            durable,
+            batch_limit,
+            prune_cursor,
+            detached,
+            replaced,
+            ..
+        } = record;
+        let touched = |(id, last)| (id, Touched { last, record: last });
+        Self {
+            queue: record.queue.into_iter().map(Into::into).collect(),
+            batched: record.batched,
+            touched: record.touched.into_iter().map(touched).collect(),
+            position,
+            first_deadline,
+            committing,
+            durable,
+            batch_limit,
+            prune_cursor,
+            detached,
+            replaced,
+        }
+    }
+
+    pub(super) fn record_changes(&self) -> record::RecordChanges {
+        let differs = self.touched.iter().filter(|(_, touched)| touched.record != touched.last);
+        differs.map(|(id, touched)| (*id, touched.record)).collect()
+    }
+
+    pub(super) fn set_record_changes(&mut self, changes: record::RecordChanges) {
+        for (id, at) in changes {
+            self.touched.entry(id).and_modify(|touched| touched.record = at);
+        }
+    }
+}
 
 #[cfg(test)]
 mod tests {

@@ -2,8 +2,19 @@
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::{Leadership, Member, Proposals, ReadIndex, Settings, SubscriberHold};
+use super::{Leadership, Member, Outbox, Proposals, ReadIndex, Settings, SubscriberHold};
 use crate::recording::state as record;
+
+/// The state that follows a member's record from format 6 on.
+impl Member {
+    pub(crate) fn record_changes(&self) -> record::RecordChanges {
+        self.outbox.record_changes()
+    }
+
+    pub(crate) fn set_record_changes(&mut self, changes: record::RecordChanges) {
+        self.outbox.set_record_changes(changes);
+    }
+}
 
 impl Serialize for Member {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -31,7 +42,7 @@ impl Serialize for Member {
                 SubscriberHold::TimedOut => record::SubscriberHold::TimedOut,
             },
             changes: self.changes.clone(),
-            outbox: (&self.outbox).into(),
+            outbox: self.outbox.to_record(),
             stopped: self.stopped,
         };
         record.serialize(serializer)
@@ -48,7 +59,7 @@ impl<'de> Deserialize<'de> for Member {
             queue: record.queue.into(),
             read_index: ReadIndex::from_record(record.read_index),
             renewals: record.renewals.into(),
-            outbox: record.outbox.into(),
+            outbox: Outbox::from_record(record.outbox),
             settings: Settings {
                 min_ttl: record.min_ttl,
                 extend: record.extend,

@@ -177,7 +177,7 @@ impl Member {
         let Caller { ticket, received, deadline } = caller;
         self.renewals.release(id);
         if let Some(ttl) = self.lessor.try_renew(now, id) {
-            let after = self.outbox.touched(id);
+            let after = self.outbox.record_touched(id);
             return self.outbox.answer(ticket, Ok(Response::Renewed { ttl }), after, deadline);
         }
         self.renewals.insert(ticket, id, deadline);

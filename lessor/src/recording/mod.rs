@@ -129,7 +129,7 @@ impl Last {
 
 impl Writer {
     /// What each file begins with.
-    pub const HEADER: &'static [u8] = b"lessor recording 5\n";
+    pub const HEADER: &'static [u8] = b"lessor recording 6\n";
 
     /// Creates an empty writer.
     #[must_use]
@@ -149,6 +149,7 @@ impl Writer {
         self.last = Last::default();
         let start = Start { version: VERSION, begin, unix_time, now, config, member };
         self.write(&Record::<_, MemberInput>::Start(start));
+        self.write(&member.record_changes());
     }
 
     /// Records an input, before the member handles it.
@@ -250,6 +251,7 @@ impl Writer {
 /// Reads a recording file, up to any truncation.
 #[derive(Clone, Debug)]
 pub struct Reader<'a> {
+    is_format_5: bool,
     last: Last,
     /// Whether the output embedded in the next record was already returned.
     told: bool,
@@ -264,10 +266,17 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     ///
-    /// [`FormatError`] if it is not a recording in this format version.
+    /// [`FormatError`] if it is not a recording of format 5 or 6.
     pub fn new(file: &'a [u8]) -> Result<Self, FormatError> {
-        let rest = file.strip_prefix(Writer::HEADER).ok_or(FormatError)?;
-        Ok(Self { last: Last::default(), told: false, block: &[], rest })
+        let format_5 = file.strip_prefix(b"lessor recording 5\n");
+        let rest = file.strip_prefix(Writer::HEADER).or(format_5).ok_or(FormatError)?;
+        Ok(Self {
+            is_format_5: format_5.is_some(),
+            last: Last::default(),
+            told: false,
+            block: &[],
+            rest,
+        })
     }
 
     /// How many bytes at the end were not read, once [`next`](Iterator::next) is `None`: zero, unless the file is
@@ -323,7 +332,14 @@ impl<'a> Reader<'a> {
     }
 
     fn long(&mut self) -> Option<Record> {
-        let (record, left) = postcard::take_from_bytes(self.block).ok()?;
+        let (mut record, mut left) = postcard::take_from_bytes::<Record>(self.block).ok()?;
+        if let Record::Start(start) = &mut record
+            && !self.is_format_5
+        {
+            let changes;
+            (changes, left) = postcard::take_from_bytes(left).ok()?;
+            start.member.set_record_changes(changes);
+        }
         self.block = left;
         Some(match record {
             Record::Input { now, input } => {
@@ -356,7 +372,7 @@ impl Iterator for Reader<'_> {
     }
 }
 
-/// The file is not a recording in this format version.
+/// The file is not a recording in a format that this version reads.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FormatError;
 

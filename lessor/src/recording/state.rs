@@ -1,4 +1,4 @@
-//! A member's state as recording format 5 stores it.
+//! A member's state as recording formats 5 and 6 store it.
 //!
 //! postcard is positional: any change to the order or the types below needs a new format number. The working structs
 //! convert to and from these records, and so are free to change. See their fields for what each value means.
@@ -39,6 +39,10 @@ pub(crate) struct Member<L> {
     pub(crate) outbox: Outbox,
     pub(crate) stopped: bool,
 }
+
+/// The last grant, revoke or checkpoint of each lease whose items have changed since. Format 6 has it after each
+/// `Start`.
+pub(crate) type RecordChanges = BTreeMap<LeaseId, LogIndex>;
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct ApplyQueue {

@@ -2,9 +2,9 @@
 
 use std::fmt;
 
-use super::store_model::{Commands, Model};
+use super::store_model::{Commands, MAX_QUEUE_ITEM_BYTES, Model};
 use crate::backend::{Backend, BackendError, Stored};
-use crate::{Change, HostCommand, LeaseId, LogIndex, Snapshot, Transaction};
+use crate::{Change, Command, HostCommand, LeaseId, LogIndex, Snapshot, Transaction};
 
 const STEPS: u32 = 280;
 
@@ -61,18 +61,32 @@ pub struct BackendSuite<'a, B> {
     values: Option<Box<dyn HostValues<B> + 'a>>,
     examples: &'a [HostCommand],
     checks_lock: bool,
+    max_item_bytes: usize,
 }
 
 impl<'a, B: Backend> BackendSuite<'a, B> {
     /// Creates a suite. `open` must open the same store each time, which is empty at first. The suite also calls `open`
     /// while the store is open, and that call must fail without waiting for long.
     pub fn new(open: impl FnMut() -> Result<B, BackendError> + 'a) -> Self {
-        Self { open: Box::new(open), values: None, examples: &[], checks_lock: true }
+        Self {
+            open: Box::new(open),
+            values: None,
+            examples: &[],
+            checks_lock: true,
+            max_item_bytes: MAX_QUEUE_ITEM_BYTES,
+        }
     }
 
     /// Also sends host commands, and checks the values, replies and snapshots that follow from them.
     pub fn values(self, values: impl HostValues<B> + 'a) -> Self {
         Self { values: Some(Box::new(values)), ..self }
+    }
+
+    /// Sets the length of the longest item that your clients may attach, which
+    /// [`Handle::with_max_request_bytes`](crate::driver::Handle::with_max_request_bytes) limits. The default is 17,464
+    /// bytes, the longest that an election writes.
+    pub fn max_item_bytes(self, max_item_bytes: usize) -> Self {
+        Self { max_item_bytes, ..self }
     }
 
     /// Runs the suite. `seed` determines the workload, which has some 300 commits and 60 restarts.
@@ -81,13 +95,14 @@ impl<'a, B: Backend> BackendSuite<'a, B> {
     ///
     /// The first rule that is broken.
     pub fn run(self, seed: u64) -> Result<(), BackendViolation> {
-        let Self { open, values, examples, checks_lock } = self;
+        let Self { open, values, examples, checks_lock, max_item_bytes } = self;
         let values = values.as_deref();
         let put =
             |key: &str, value: &str, lease| values.expect("it has values").put(key, value, lease);
         let commands =
             if values.is_some() { Commands::Puts(&put) } else { Commands::Examples(examples) };
-        Run { open, values, checks_lock, model: Model::new(commands, seed), salt: None }.all_steps()
+        Run { open, values, checks_lock, model: Model::new(commands, seed), salt: None }
+            .all_steps(max_item_bytes)
     }
 }
 
@@ -124,7 +139,7 @@ struct Run<'a, B> {
 }
 
 impl<B: Backend> Run<'_, B> {
-    fn all_steps(&mut self) -> Result<(), BackendViolation> {
+    fn all_steps(&mut self, max_item_bytes: usize) -> Result<(), BackendViolation> {
         let mut store = self.open("load")?;
         let empty = (self.model.clone(), self.snapshot(&mut store)?);
         let mut saved = empty.clone();
@@ -149,7 +164,38 @@ impl<B: Backend> Run<'_, B> {
                 store = self.commit_out_of_order(store, step / 14)?;
             }
         }
+        store = self.commit_twice(store)?;
+        let longest = self.model.longest_items(max_item_bytes);
+        self.commit_large(&mut store, &format!("items of {max_item_bytes} random bytes"), longest)?;
+        self.commit_large(&mut store, "a lease of 66,000 items", Model::most_items())
+    }
+
+    fn commit_large(
+        &mut self,
+        store: &mut B,
+        what: &str,
+        transactions: [Vec<Command>; 2],
+    ) -> Result<(), BackendViolation> {
+        for commands in transactions {
+            let transaction = self.model.transaction_of(commands);
+            self.commit(store, &transaction, false).map_err(|found| {
+                violation("size", &format!("with {what}, {:.400}", found.evidence))
+            })?;
+        }
         Ok(())
+    }
+
+    /// A store that takes a repeated index for a retry would also acknowledge another engine's transaction.
+    fn commit_twice(&mut self, mut store: B) -> Result<B, BackendViolation> {
+        let transaction = self.model.transaction();
+        self.commit(&mut store, &transaction, false)?;
+        if !matches!(store.commit(transaction), Err(BackendError::OutOfOrder { .. })) {
+            let evidence =
+                "a transaction that is committed a second time must fail with `OutOfOrder`";
+            return Err(violation("out-of-order", evidence));
+        }
+        drop(store);
+        self.open("atomic")
     }
 
     /// Opens the store, and reports `rule` as broken if the store does not have the model's state.
@@ -162,8 +208,12 @@ impl<B: Backend> Run<'_, B> {
             return Err(violation(
                 "exclusive",
                 "it opens and loads while it is open already, so two engines could serve the same lease. Lock a file \
-                 for as long as the store is open",
+                 for as long as the store is open, or take a lock of the database session",
             ));
+        }
+        // The refused opener must not have fenced this one.
+        if let Some(mut check) = store.lock_check() {
+            succeeds("lock-check", check.run())?;
         }
         Ok(store)
     }

@@ -13,7 +13,7 @@ pub(crate) mod log;
 #[cfg(feature = "tokio")]
 mod log_suite;
 #[cfg(any(feature = "redb", feature = "tokio"))]
-mod store_model;
+pub(crate) mod store_model;
 
 #[cfg(any(feature = "redb", feature = "tokio"))]
 pub use self::backend_suite::{BackendSuite, BackendViolation, HostValues, backend_suite};
@@ -55,6 +55,7 @@ pub use crate::compat::{LogBreach, LogJudge};
 /// # Ok::<(), Error>(())
 /// ```
 #[derive(Debug)]
+#[doc(alias = "FakeLessor")]
 pub struct ManualLessor {
     lessor: Lessor,
     now: Instant,

@@ -8,6 +8,8 @@ use crate::{
     LogIndex, Snapshot, Transaction, Ttl, Write,
 };
 
+/// The length of the longest item that a lock or an election writes: a leader's announcement.
+pub(crate) const MAX_QUEUE_ITEM_BYTES: usize = 17_464;
 /// The keys of the host's values. Some are prefixes of others, or match others as a pattern or when case is ignored.
 pub(super) const KEYS: [&str; 5] = ["k", "k/1", "K", "k%", "l"];
 const LEASES: [i64; 6] = [1, 2, -1, (1 << 53) + 1, i64::MIN, i64::MAX];
@@ -18,6 +20,9 @@ const ITEMS: [&[u8]; 9] =
 const MANY_ITEMS: usize = 1_100;
 /// More leases than fit on one page, for a store that lists its rows in pages.
 const MANY_LEASES: i64 = 1_100;
+
+/// More items than one statement can have parameters: 65,535 in PostgreSQL and MySQL, and 32,766 in SQLite.
+const MOST_ITEMS: usize = 66_000;
 
 /// The host commands of a workload.
 #[derive(Clone, Copy)]
@@ -92,6 +97,34 @@ impl<'a> Model<'a> {
             reset: false,
             changes,
         }
+    }
+
+    /// Returns the commands that give a new lease two items of this length, and then end it. The items cannot be
+    /// compressed, and differ only in their last byte.
+    pub(super) fn longest_items(&mut self, bytes: usize) -> [Vec<Command>; 2] {
+        let prefix = Vec::from_iter((1..bytes).map(|_| self.draw().to_le_bytes()[0]));
+        with_items([0, 1].map(|last| [&prefix[..], &[last]].concat().into()).into())
+    }
+
+    /// Returns the commands that give a new lease very many items, and then end it.
+    pub(super) fn most_items() -> [Vec<Command>; 2] {
+        with_items((0..MOST_ITEMS).map(|number| format!("most/{number}").into()).collect())
+    }
+
+    /// Applies valid commands in one transaction.
+    pub(super) fn transaction_of(&mut self, commands: Vec<Command>) -> Transaction {
+        let after = self.applied;
+        let mut changes = Vec::new();
+        self.puts.clear();
+        for command in commands {
+            self.applied = self.applied.next();
+            self.lessor.apply(Instant::ZERO, command).expect("it is valid");
+            while let Some(effect) = self.lessor.poll_effect() {
+                changes.extend(self.change(effect));
+            }
+        }
+        let digest = self.lessor.digest();
+        Transaction { after, applied: self.applied, digest, reset: false, changes }
     }
 
     /// Installs an earlier state at a later index, as a snapshot from a peer does. `host` is that state's `host_state`.
@@ -222,4 +255,10 @@ impl<'a> Model<'a> {
         self.draws += 1;
         mix(self.seed, self.draws)
     }
+}
+
+fn with_items(items: Vec<Item>) -> [Vec<Command>; 2] {
+    let id = LeaseId::new(99).expect("it is not zero");
+    let grant = Command::Grant { id, ttl: Ttl::from_secs(60) };
+    [vec![grant, Command::Attach { id, items }], vec![Command::Revoke { id }]]
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 
-use lessor::backend::{Backend, BackendError, Stored, Undeleted};
+use lessor::backend::{Backend, BackendError, LockCheck, Stored, Undeleted};
 use lessor::{Change, HostCommand, Item, LogIndex, StateAt, Transaction, Write};
 use prost::Message as _;
 
@@ -280,6 +280,10 @@ impl<B: Backend> Backend for KeyStore<B> {
             return Err(BackendError::OutOfOrder { after, stored });
         }
         if transaction.reset { self.install(transaction) } else { self.apply(transaction) }
+    }
+
+    fn lock_check(&mut self) -> Option<LockCheck> {
+        self.inner.lock_check()
     }
 
     fn defer(&mut self, transaction: &Transaction) -> bool {

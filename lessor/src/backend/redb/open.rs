@@ -1,6 +1,7 @@
 //! Opening an existing store. Nothing is written before all of it is validated.
 
 use std::io;
+use std::io::ErrorKind::{InvalidInput, PermissionDenied, Unsupported};
 use std::ops::Bound;
 use std::panic::{self, AssertUnwindSafe};
 use std::path::Path;
@@ -40,8 +41,12 @@ pub(super) async fn open_file(
         return Ok(None);
     }
     // A process that was killed while it created the store may not have fsynced the directory. Only the store's file
-    // needs to be accessible, so an error is ignored.
-    let _ = files.sync(parent_of(path)).await;
+    // needs to be accessible, and some file systems cannot fsync a directory: those fail with EINVAL.
+    if let Err(error) = files.sync(parent_of(path)).await
+        && !matches!(error.kind(), PermissionDenied | Unsupported | InvalidInput)
+    {
+        return Err(io_error(path, "fsync the directory of", error));
+    }
     let database = Builder::new()
         .set_cache_size(files.cache_bytes())
         .create_with_backend(file.clone())

@@ -15,15 +15,24 @@ use crate::knobs::CACHE_BYTES;
 /// The real file system. Its calls block, so its futures are always ready.
 pub(super) struct System {
     link: Link,
+    sync: SyncDirectory,
     cache_bytes: usize,
 }
 
 /// Creates a hard link.
 type Link = fn(&Path, &Path) -> io::Result<()>;
 
+type SyncDirectory = fn(&Path) -> io::Result<()>;
+
 impl System {
     pub(super) fn new() -> Self {
-        Self { link: |from, to| fs::hard_link(from, to), cache_bytes: CACHE_BYTES.get() }
+        let link: Link = |from, to| fs::hard_link(from, to);
+        Self { link, sync: sync_directory, cache_bytes: CACHE_BYTES.get() }
+    }
+
+    #[cfg(test)]
+    pub(super) fn with_sync(sync: SyncDirectory) -> Self {
+        Self { sync, ..Self::new() }
     }
 
     pub(super) fn with_cache(self, cache_bytes: usize) -> Self {
@@ -85,10 +94,14 @@ impl Files for System {
         fs::read_dir(directory)?.map(|entry| Ok(entry?.file_name())).collect()
     }
 
-    /// Only Unix can fsync a directory. Elsewhere we rely on the file system.
     async fn sync(&self, directory: &Path) -> io::Result<()> {
-        if cfg!(unix) { File::open(directory)?.sync_all() } else { Ok(()) }
+        (self.sync)(directory)
     }
+}
+
+/// Only Unix can fsync a directory. Elsewhere we rely on the file system.
+fn sync_directory(directory: &Path) -> io::Result<()> {
+    if cfg!(unix) { File::open(directory)?.sync_all() } else { Ok(()) }
 }
 
 /// Polls a future once and returns its output. The futures of [`System`] are always ready.

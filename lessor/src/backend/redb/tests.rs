@@ -37,6 +37,22 @@ fn concurrent_create_without_hard_links() {
     }
 }
 
+#[test]
+#[cfg(target_os = "linux")]
+fn directory_fsync_fails_at_open() {
+    use rustix::io::Errno;
+
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("leases.redb");
+    drop(RedbBackend::open(&path).unwrap());
+    let open = |sync| ready(RedbBackend::open_in(&System::with_sync(sync), &path, || 0)).map(drop);
+    let error = open(|_| Err(Errno::IO.into())).unwrap_err().to_string();
+    assert!(error.contains("cannot fsync the directory of the lease store"), "{error}");
+    open(|_| Err(Errno::ACCESS.into())).unwrap();
+    open(|_| Err(Errno::INVAL.into())).unwrap();
+    open(|_| Err(Errno::OPNOTSUPP.into())).unwrap();
+}
+
 fn empty_after(stored: &Stored) -> Transaction {
     Transaction {
         after: stored.applied,

@@ -1,6 +1,7 @@
 //! The driver on tokio, its handle and its logs.
 
 mod aborted;
+mod blocking;
 mod commit_faults;
 mod concurrency;
 mod contract;
@@ -9,6 +10,7 @@ mod flight_recorder;
 mod fuzzer;
 mod group_suite;
 mod ids;
+mod lock_check;
 mod log_suite;
 mod metrics;
 mod refusals;

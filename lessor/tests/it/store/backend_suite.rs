@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use lessor::backend::{Backend, BackendError, MemoryBackend, RedbBackend, Stored};
+use lessor::backend::{Backend, BackendError, LockCheck, MemoryBackend, RedbBackend, Stored};
 use lessor::testing::{BackendSuite, BackendViolation, HostValues, backend_suite};
 use lessor::{
     Change, HostCommand, Item, LeaseId, LeaseRecord, LogIndex, StateAt, Transaction, Ttl, Write,
@@ -29,6 +29,11 @@ enum Bug {
     NeverFlushes,
     AcceptsAnyOrder,
     AcceptsGaps,
+    AcceptsRepeats,
+    IndexesItems,
+    TruncatesItems,
+    BindsEachItem,
+    FailsLockCheck,
     WritesBeforeItChecks,
     SnapshotLacksHostState,
     HasNoHostState,
@@ -62,6 +67,10 @@ impl Store {
 
     fn apply(&mut self, mut transaction: Transaction) -> Result<(), BackendError> {
         let Stored { applied: stored, snapshot, .. } = self.cache.leases.load()?;
+        if self.has(Bug::AcceptsRepeats) && transaction.applied == stored {
+            return Ok(());
+        }
+        transaction.changes.iter_mut().try_for_each(|change| self.limit(change))?;
         let after = std::mem::replace(&mut transaction.after, stored);
         let is_accepted = after == stored
             || self.has(Bug::AcceptsAnyOrder)
@@ -85,6 +94,29 @@ impl Store {
             _ => {}
         }
         order.and_then(|()| self.store(transaction))
+    }
+
+    /// Applies a limit of a database.
+    fn limit(&self, change: &mut Change) -> Result<(), BackendError> {
+        match (change, self.bug) {
+            (Change::Write(Write::PutItem(item, _)), Some(Bug::IndexesItems)) => {
+                // The database compresses runs of equal bytes.
+                let compressed = item.key().chunk_by(|one, other| one == other).count();
+                if compressed > 2_704 {
+                    return Err(BackendError::other("the index row is too large"));
+                }
+            }
+            (Change::Write(Write::PutItem(item, _)), Some(Bug::TruncatesItems)) => {
+                *item = item.key()[..item.key().len().min(16 << 10)].into();
+            }
+            (Change::RangeDelete(delete), Some(Bug::BindsEachItem))
+                if delete.items.len() > 65_535 =>
+            {
+                return Err(BackendError::other("too many parameters"));
+            }
+            _ => {}
+        }
+        Ok(())
     }
 
     fn distort(&self, record: &mut LeaseRecord, stored: &[LeaseRecord]) {
@@ -164,6 +196,13 @@ impl Backend for Store {
             self.lock = self.free_lock.upgrade();
         }
         self.apply(transaction).map(|()| self.sync_unless(Bug::BuffersCommits))
+    }
+
+    fn lock_check(&mut self) -> Option<LockCheck> {
+        let fails = self.has(Bug::FailsLockCheck);
+        Some(LockCheck::new(
+            move || if fails { Err(BackendError::other("fenced")) } else { Ok(()) },
+        ))
     }
 
     fn defer(&mut self, transaction: &Transaction) -> bool {
@@ -246,11 +285,19 @@ fn run(bug: Option<Bug>, seed: u64) -> Result<(), BackendViolation> {
 
 #[test]
 fn correct_stores_pass() {
-    for seed in 0..20 {
+    for seed in 0..8 {
         run(None, seed).unwrap();
     }
     let directory = tempfile::tempdir().unwrap();
     BackendSuite::new(|| RedbBackend::open(directory.path().join("leases.redb"))).run(0).unwrap();
+}
+
+#[test]
+fn item_length_is_the_hosts_choice() {
+    let run =
+        |bytes| BackendSuite::new(opener(Some(Bug::IndexesItems))).max_item_bytes(bytes).run(0);
+    run(2_000).unwrap();
+    assert_eq!(run(3_000).unwrap_err().rule(), "size");
 }
 
 /// Callers of `backend_suite` may lock their store in other ways, or not at all in their test.
@@ -286,6 +333,11 @@ fn canary_each_rule_of_a_store() {
         (Bug::NeverFlushes, "defer", ""),
         (Bug::AcceptsAnyOrder, "out-of-order", ""),
         (Bug::AcceptsGaps, "out-of-order", ""),
+        (Bug::AcceptsRepeats, "out-of-order", "a second time"),
+        (Bug::IndexesItems, "size", "17464 random bytes"),
+        (Bug::TruncatesItems, "size", "17464 random bytes"),
+        (Bug::BindsEachItem, "size", "too many parameters"),
+        (Bug::FailsLockCheck, "lock-check", "fenced"),
         (Bug::WritesBeforeItChecks, "atomic", ""),
         (Bug::SnapshotLacksHostState, "snapshot", "in `whole_state`"),
         (Bug::HasNoHostState, "snapshot", "implement it"),

@@ -93,6 +93,8 @@ impl Inspected {
 #[derive(Debug, Default)]
 pub(super) struct PendingChanges {
     pub(super) leases: BTreeMap<LeaseId, LogIndex>,
+    /// The index of each lease's last grant, revoke or checkpoint.
+    records: BTreeMap<LeaseId, LogIndex>,
     /// The last index at which any lease lost an item.
     pub(super) losses: LogIndex,
     /// The index of the last snapshot.
@@ -130,22 +132,26 @@ impl PendingChanges {
                 changed.extend(checkpoints.iter().map(|checkpoint| checkpoint.id));
             }
         }
+        if let Command::Grant { .. } | Command::Revoke { .. } | Command::Checkpoint { .. } =
+            proposal.command
+        {
+            self.records.extend(changed.iter().map(|id| (*id, entry.index)));
+        }
         self.leases.extend(changed.into_iter().map(|id| (id, entry.index)));
     }
 
     pub(super) fn persisted(&mut self, applied: LogIndex) {
         self.leases.retain(|_, at| *at > applied);
+        self.records.retain(|_, at| *at > applied);
     }
 
     /// The last index on which a success depends.
     pub(super) fn of(&self, request: &Request, response: &Response, applied: LogIndex) -> LogIndex {
         let lease = |id: &LeaseId| self.leases.get(id).copied().unwrap_or_default();
         let last = match (request, response) {
+            (Request::Renew { id }, _) => self.records.get(id).copied().unwrap_or_default(),
             (
-                Request::Renew { id }
-                | Request::Lookup { id }
-                | Request::TimeToLive { id }
-                | Request::Items { id, .. },
+                Request::Lookup { id } | Request::TimeToLive { id } | Request::Items { id, .. },
                 _,
             )
             | (_, Response::LeaseOf(Some(id))) => lease(id),

@@ -17,7 +17,9 @@ pub(super) struct ExpectedMetrics {
     /// Whether a subscriber's buffer is full.
     has_backpressure: bool,
     /// Leases whose items the store failed to delete.
-    pub(super) undeleted: usize,
+    /// The store's last two counts of leases with undeleted keys. The engine learns of the later one only when its
+    /// blocking job has ended.
+    undeleted: [usize; 2],
     /// Whether a command is partly applied, and so partly counted.
     pub(super) is_partial: bool,
 }
@@ -66,7 +68,8 @@ impl ExpectedMetrics {
 impl Oracle {
     /// Records the number of leases whose items the store failed to delete.
     pub fn tells_undeleted(&mut self, member: MemberId, leases: usize) {
-        self.model(member).metrics.undeleted = leases;
+        let counts = &mut self.model(member).metrics.undeleted;
+        *counts = [counts[1], leases];
     }
 
     /// Checks the metrics of an engine that is idle or has ended.
@@ -96,13 +99,14 @@ impl Oracle {
             };
             let mut is = |metric, value: usize| between(metric, value, value as f64);
             is(Metric::Leases, model.state.leases.len());
-            is(Metric::Undeleted, metrics.undeleted);
             is(Metric::Primary, usize::from(model.primary));
             if let Some(specification) = &model.specification {
                 is(Metric::Waiting, specification.renews_waiting());
             } else {
                 between(Metric::Waiting, 0, f64::INFINITY);
             }
+            let [earlier, later] = metrics.undeleted;
+            between(Metric::Undeleted, earlier.min(later), earlier.max(later) as f64);
             // The driver may hold requests that the member has not seen.
             between(Metric::Pending, model.pending.len(), f64::INFINITY);
             between(Metric::Held, 0, if metrics.has_backpressure { f64::INFINITY } else { 0.0 });
