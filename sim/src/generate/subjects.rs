@@ -66,6 +66,9 @@ pub(super) fn generate(seed: u64, subject: Subject, is_raft: bool) -> Script {
     } else {
         focus.disturb(subject);
     }
+    if !is_raft && matches!(subject, Checkpoints | Deadlines) {
+        focus.use_database_server(&mut Draw::stream(seed, "database"));
+    }
     focus.finish()
 }
 
@@ -340,6 +343,24 @@ impl Focus<'_> {
         if has_snapshots && scenario.offers(&[Need::ModelledLog, Need::Peers]) && draw.chance(40) {
             let trigger = triggers::snapshots(draw, limits);
             scenario.steps.push(step(draw.moment(*until / 2), trigger));
+        }
+    }
+
+    /// Sometimes the members' stores lose their locks or commit late. Each engine that ends of that is restarted.
+    fn use_database_server(&mut self, draw: &mut Draw) {
+        if !draw.chance(25) {
+            return;
+        }
+        for _ in 0..=draw.below(3) {
+            let fault =
+                draw.pick(&[Disruption::LoseLock {}, Disruption::LateCommit { unfenced: false }]);
+            // Member 1 is the first leader.
+            let member =
+                if draw.chance(50) { MemberId(1) } else { draw.member(self.scenario.members) };
+            let span = draw.span_ms(300, 1_000);
+            let at = draw.moment(self.until - span);
+            self.add(at, Activity::Fault(fault).at(member, Some(Span(span))));
+            self.add(at + span, Instruction::Fault(Fault::Restart { member }));
         }
     }
 

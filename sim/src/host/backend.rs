@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use lessor::backend::{Backend, BackendError, Stored, Undeleted};
+use lessor::backend::{Backend, BackendError, LockCheck, Stored, Undeleted};
 use lessor::{LogIndex, MemberId, StateAt, Transaction};
 
 use super::deferring::Deferring;
@@ -16,6 +16,7 @@ use crate::model::HostData;
 pub struct SimBackend {
     shared: Shared,
     member: MemberId,
+    process: u64,
     store: Box<dyn Backend>,
     /// The number of commits in this process.
     commits: u64,
@@ -34,7 +35,8 @@ impl SimBackend {
         let store = if defers { Box::new(Deferring::new(store)) } else { store };
         let open = Arc::new(());
         lock(&shared.stores).insert(member, Arc::downgrade(&open));
-        Ok(Self { shared, member, store, commits: 0, _open: open })
+        let process = shared.world().process_number(member);
+        Ok(Self { shared, member, process, store, commits: 0, _open: open })
     }
 
     /// Compares the store's contents with the model.
@@ -51,6 +53,14 @@ impl SimBackend {
         }
     }
 
+    /// Applies a commit that an earlier engine saw fail, if it takes effect now.
+    fn land_late_commit(&mut self, is_opening: bool) -> Result<(), BackendError> {
+        let late = self.shared.world().take_late_commit(self.member, is_opening);
+        let Some(transaction) = late else { return Ok(()) };
+        self.store.load()?;
+        self.store.commit(transaction)
+    }
+
     /// The host's data, if it can be read.
     fn host_data(&mut self) -> Option<HostData> {
         let data = self.store.host_state().ok()?;
@@ -60,7 +70,7 @@ impl SimBackend {
 
 impl Backend for SimBackend {
     fn load(&mut self) -> Result<Stored, BackendError> {
-        let stored = self.store.load();
+        let stored = self.land_late_commit(true).and_then(|()| self.store.load());
         let has_data = stored.is_ok() && self.shared.world().scenario().has_host_commands();
         let data = has_data.then(|| self.host_data()).flatten();
         self.shared.update(|world| match &stored {
@@ -71,6 +81,9 @@ impl Backend for SimBackend {
     }
 
     fn commit(&mut self, transaction: Transaction) -> Result<(), BackendError> {
+        self.land_late_commit(false)?;
+        let transaction =
+            self.shared.world().send_commit(self.member, self.process, transaction)?;
         self.shared.world().before_commit(self.member);
         let again = self.shared.world().scenario().commits_twice.then(|| transaction.clone());
         let replaces_all = transaction.reset;
@@ -92,6 +105,19 @@ impl Backend for SimBackend {
             self.shared.world().check_host_data(self.member, &data);
         }
         result
+    }
+
+    fn lock_check(&mut self) -> Option<LockCheck> {
+        let mut own = self.store.lock_check();
+        if !self.shared.world().scenario().has_lock_checks() {
+            return own;
+        }
+        let Self { member, process, .. } = *self;
+        let shared = self.shared.clone();
+        Some(LockCheck::new(move || {
+            shared.world().check_lock(member, process)?;
+            own.as_mut().map_or(Ok(()), LockCheck::run)
+        }))
     }
 
     fn defer(&mut self, transaction: &Transaction) -> bool {

@@ -2,6 +2,7 @@
 //! checkers.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::Duration;
 
 use lessor::{
@@ -26,6 +27,7 @@ use self::member_model::MemberModel;
 pub(crate) use self::recording::is_whole_recording;
 
 mod listing;
+mod lock;
 mod lockstep;
 mod member;
 mod member_model;
@@ -79,6 +81,8 @@ pub struct Oracle {
     members: BTreeMap<MemberId, MemberModel>,
     /// When each lease first appeared in an expired batch.
     expired: BTreeMap<LeaseId, Duration>,
+    /// The periods in which a member's store did not have its lock.
+    lost_locks: Vec<(MemberId, Range<Duration>)>,
     /// The first deviation from the specification.
     deviated: Option<Deviated>,
 }
@@ -105,6 +109,7 @@ impl Oracle {
             committed_at: Vec::new(),
             inspects_always: false,
             trusts_engine: false,
+            lost_locks: Vec::new(),
             is_log_opaque: false,
             is_tap_unused: false,
             is_log_unused: false,

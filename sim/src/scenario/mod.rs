@@ -277,4 +277,4 @@ impl AnswerKind {
 }
 
 /// The version of the format that this simulator writes. It reads all earlier ones too.
-pub const SCHEMA: u64 = 4;
+pub const SCHEMA: u64 = 5;

@@ -125,6 +125,8 @@ fn fault(fault: &Disruption) -> Option<String> {
         Disruption::EditStore { edit } => format!("another program edits its store: {edit}"),
         Disruption::Flap { down, up } => format!("its network flaps, {down} down and {up} up"),
         Disruption::FullSpool {} => "has no room to spool a snapshot".into(),
+        Disruption::LateCommit { .. } => "its commits fail, and take effect later".into(),
+        Disruption::LoseLock {} => "its store has lost its lock".into(),
         Disruption::Refuse {} => "refuses new connections".into(),
         Disruption::Reset {} => "its connections break at their next write".into(),
         Disruption::Throttle { bytes_per_second } => {

@@ -66,14 +66,31 @@ pub(crate) enum Procedure {
 #[strum_discriminants(strum(serialize_all = "kebab-case"))]
 pub(crate) enum Disruption {
     Client(ClientFault),
-    Descriptors { limit: usize },
-    EditStore { edit: Edit },
-    Flap { down: Span, up: Span },
+    Descriptors {
+        limit: usize,
+    },
+    EditStore {
+        edit: Edit,
+    },
+    Flap {
+        down: Span,
+        up: Span,
+    },
     FullSpool {},
+    LateCommit {
+        /// Whether the store breaks the rule `fence`, and loads without waiting for that commit.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        unfenced: bool,
+    },
+    LoseLock {},
     Refuse {},
     Reset {},
-    Throttle { bytes_per_second: NonZeroU32 },
-    ThrottleDisk { bytes_per_second: NonZeroU32 },
+    Throttle {
+        bytes_per_second: NonZeroU32,
+    },
+    ThrottleDisk {
+        bytes_per_second: NonZeroU32,
+    },
     Trigger(TriggerSpec),
 }
 
@@ -133,13 +150,16 @@ impl DisruptionKind {
             Self::Descriptors => &[Need::Streams, Need::ManySeeds],
             Self::Refuse | Self::Reset | Self::Throttle => &[Need::Streams],
             Self::EditStore => &[Need::ManySeeds],
+            Self::LateCommit | Self::LoseLock => {
+                &[Need::BuiltInHost, Need::Datagrams, Need::ManySeeds]
+            }
             Self::Client | Self::Flap | Self::FullSpool | Self::ThrottleDisk | Self::Trigger => &[],
         }
     }
 
     pub(crate) fn impairs(self) -> Option<Impaired> {
         match self {
-            Self::Refuse => Some(Impaired::Process),
+            Self::LateCommit | Self::LoseLock | Self::Refuse => Some(Impaired::Process),
             Self::FullSpool | Self::ThrottleDisk => Some(Impaired::Disk),
             Self::Throttle => Some(Impaired::Bandwidth),
             Self::Reset => Some(Impaired::Links),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use lessor::{MemberId, Request};
 
 use super::deployment::Settings;
-use super::operation::{Activity, Operation, Workload};
+use super::operation::{Activity, Disruption, Operation, Workload};
 use super::{
     AnswerKind, Clocks, Configs, DELAYS, Delays, Disks, Ending, Expect, Fault, FaultKind, Herd,
     Injection, NetworkSettings, PartName, ScenarioError, Upkeep, check, error, read, write,
@@ -153,6 +153,14 @@ impl Script {
     /// Whether the built-in store defers commits, as that of `lessor-server` does.
     pub(crate) fn defers_commits(&self) -> bool {
         self.runs_raft_host() && self.store == PartName::REDB && self.deployment.defers_commits
+    }
+
+    /// Whether the members' stores can lose their locks, and so have a check for that.
+    pub(crate) fn has_lock_checks(&self) -> bool {
+        self.steps.iter().any(|step| {
+            matches!(&step.action, Instruction::Operation(operation)
+                if operation.what == Activity::Fault(Disruption::LoseLock {}))
+        })
     }
 
     /// Whether members consist of the parts that `lessor_raft::open` uses.

@@ -127,7 +127,16 @@ impl World {
                 self.network.reset_connections(self.now(), member);
                 Started::Done(true)
             }
+            // The Raft log is in the same file, which no server holds.
+            Disruption::LateCommit { .. } | Disruption::LoseLock {}
+                if self.scenario.log_is_in_store() =>
+            {
+                Started::Done(false)
+            }
             lasting => {
+                if lasting == (Disruption::LoseLock {}) {
+                    self.lose_lock(member, self.end_of(span));
+                }
                 self.machines.storage_mut(member).take_written();
                 self.deployment.impose(member, lasting, self.end_of(span));
                 Started::Done(true)

@@ -131,13 +131,15 @@ impl World {
             || self.machines.process(member).is_failing()
             || self.machines.storage(member).is_corrupt()
             || self.deployment.is_leaving(member);
+        let is_error_expected = log_fails
+            || self.machines.storage(member).has_lost_log()
+            || self.machines.process(member).is_store_disconnected();
         match outcome {
             Ok(()) if !has_reason => {
                 self.emit(Some(member), Kind::EndsWrongly("it ended without being asked to"));
             }
             Ok(()) => self.emit(Some(member), Kind::Stopped),
-            // The error is expected: the member's log has failed, or its peers have detected that it lost its log.
-            Err(_) if log_fails || self.machines.storage(member).has_lost_log() => {}
+            Err(_) if is_error_expected => {}
             Err(error) => self.failed(member, &error),
         }
         self.machines.storage(member).detach_process();

@@ -30,6 +30,7 @@ use crate::scenario::{Expectation, Script};
 
 mod audit;
 mod clients;
+mod database_server;
 mod ending;
 mod expect;
 mod health;

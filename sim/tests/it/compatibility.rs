@@ -44,9 +44,11 @@ fn schemas_round_trip() {
     let two = include_str!("../fixtures/scenario-2.toml");
     let three = include_str!("../fixtures/scenario-3.toml");
     assert_same_scenario(&rewrite(two), two);
-    assert_eq!(rewrite(three), three.replace("schema = 3", "schema = 4"));
+    assert_eq!(rewrite(three), three.replace("schema = 3", "schema = 5"));
     let four = include_str!("../fixtures/scenario-4.toml");
-    assert_eq!(rewrite(four), four);
+    assert_eq!(rewrite(four), four.replace("schema = 4", "schema = 5"));
+    let five = include_str!("../fixtures/scenario-5.toml");
+    assert_eq!(rewrite(five), five);
 }
 
 #[test]

@@ -54,3 +54,21 @@ fn run_leaks_nothing() {
     drop(testbed);
     assert_eq!(Arc::strong_count(&count), 1);
 }
+
+/// The seeds with a late commit are clean, and fail once their store no longer waits for it.
+#[test]
+fn canary_unfenced_store_fails_a_campaign() {
+    let testbed = Testbed::new();
+    let scenarios = (0..2_000).map(|seed| testbed.scenario(seed).to_toml());
+    let late = Vec::from_iter(scenarios.filter(|text| text.contains("late-commit")).take(10));
+    assert_eq!(late.len(), 10);
+    let fails = |text: &str| {
+        let scenario = Scenario::parse("late.toml", text).expect("it is well-formed");
+        !testbed.replay(&scenario).violations.is_empty()
+    };
+    assert!(!late.iter().any(|text| fails(text)));
+    let unfenced = |text: &&String| {
+        fails(&text.replace("late-commit = {", "late-commit = { unfenced = true,"))
+    };
+    assert!(late.iter().filter(unfenced).count() >= 3);
+}

@@ -260,6 +260,7 @@ impl Oracle {
                         model.decided.insert(*ticket, speaks_of);
                         let served = Fact::Served { request, asked, came, response };
                         self.check_fact(now, id, clock, &served);
+                        self.check_lock(now, id, came, request);
                     }
                 }
                 Output::Answer { ticket, answer: answer @ Err(_) } => {

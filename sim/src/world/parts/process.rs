@@ -38,6 +38,8 @@ pub(crate) enum ProcessState {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Failure {
+    /// The store has lost its connection to its database server.
+    Connection,
     Write,
     Log,
 }
@@ -128,6 +130,14 @@ impl Process {
 
     pub(crate) fn fail_write(&mut self) {
         self.failure.get_or_insert(Failure::Write);
+    }
+
+    pub(crate) fn disconnect_store(&mut self) {
+        self.failure = Some(Failure::Connection);
+    }
+
+    pub(crate) fn is_store_disconnected(&self) -> bool {
+        self.failure == Some(Failure::Connection)
     }
 
     pub(crate) fn fail_log(&mut self) {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use lessor::MemberId;
+use lessor::{MemberId, Transaction};
 use lessor_raft::machine::saved_starts;
 
 use crate::env::disk::{FaultyDisk, Fuse, FuseAt};
@@ -35,6 +35,7 @@ pub(crate) struct Storage {
     known_peers: BTreeMap<MemberId, u64>,
     commits: Commits,
     crash: Option<PendingCrash>,
+    late_commit: Option<LateCommit>,
     /// The number of ended leases whose keys the host has not deleted.
     undeleted_leases: usize,
     /// The number of written bytes that `take_written` has already returned.
@@ -50,6 +51,12 @@ struct Commits {
     failed: bool,
     /// When the operation that counts as a hang ends.
     hung_until: Duration,
+}
+
+/// A commit that has failed at the engine, and still runs on its database server.
+pub(crate) struct LateCommit {
+    pub(crate) transaction: Transaction,
+    pub(crate) unfenced: bool,
 }
 
 /// The integrity of a disk's contents.
@@ -158,6 +165,7 @@ impl Storage {
     pub(crate) fn exchange(&mut self, exchange: Exchange) {
         self.exchanged = Some(exchange);
         self.known_peers.clear();
+        self.late_commit = None;
         match exchange {
             Exchange::Empty => {
                 self.disk.replace();
@@ -273,6 +281,14 @@ impl Storage {
         if !self.synced_by_log {
             self.disk.remove_fuse();
         }
+    }
+
+    pub(crate) fn delay_commit(&mut self, commit: LateCommit) {
+        self.late_commit = Some(commit);
+    }
+
+    pub(crate) fn take_late_commit(&mut self, is_opening: bool) -> Option<Transaction> {
+        self.late_commit.take_if(|late| !(is_opening && late.unfenced)).map(|late| late.transaction)
     }
 
     pub(crate) fn take_write_failure(&mut self) -> bool {

@@ -1,4 +1,5 @@
-//! S9b, no stale leader: a renew succeeds only if no later term had a leader when it arrived.
+//! S9b, no stale leader: a renew succeeds only if no later term had a leader when it arrived. `oracle::lock` checks the same
+//! for a store that has lost its lock.
 //!
 //! S2a, granted TTL: a lease gets the requested TTL, or the minimum if that is longer.
 
