@@ -26,6 +26,9 @@ mod applications {}
 #[doc = include_str!("../use/embedding.md")]
 mod embedding {}
 
+#[doc = include_str!("../use/etcd-lease.md")]
+mod etcd_lease {}
+
 #[doc = include_str!("../use/host-keys.md")]
 mod host_keys {}
 

@@ -15,8 +15,10 @@ type Error = Box<dyn std::error::Error + Send + Sync>;
 
 // SQLite's integers are signed, so indexes, digests and salts are stored by their bits.
 const SCHEMA: &str = "
+    PRAGMA busy_timeout = 60000;
     PRAGMA journal_mode = WAL;
     PRAGMA synchronous = FULL;
+    PRAGMA fullfsync = ON;
     BEGIN IMMEDIATE;
     CREATE TABLE IF NOT EXISTS leases (id INTEGER PRIMARY KEY, ttl_ms INTEGER NOT NULL, remaining_ms INTEGER) STRICT;
     CREATE TABLE IF NOT EXISTS items (key BLOB PRIMARY KEY, lease INTEGER NOT NULL) STRICT;
@@ -213,4 +215,22 @@ fn read_lease(row: &Row<'_>) -> Result<LeaseRecord, Error> {
 
 fn lease_id(id: i64) -> Result<LeaseId, Error> {
     Ok(LeaseId::new(id).ok_or("the store has a lease with the ID 0")?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// No test on Linux can observe `fullfsync`, and one of the timeout would have to wait for it.
+    #[test]
+    fn connection_has_the_settings_of_the_guide() {
+        let directory = tempfile::tempdir().unwrap();
+        let store = SqliteStore::open(&directory.path().join("leases.sqlite")).unwrap();
+        for (name, value) in [("busy_timeout", 60_000), ("synchronous", 2), ("fullfsync", 1)] {
+            assert_eq!(
+                store.connection.pragma_query_value(None, name, |row| row.get(0)),
+                Ok(value)
+            );
+        }
+    }
 }
