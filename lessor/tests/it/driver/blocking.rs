@@ -1,4 +1,5 @@
 //! A store with a blocking client is never called or dropped on an async thread, however its engine ends.
+#![expect(clippy::disallowed_methods, reason = "the tests are about threads")]
 
 use std::sync::{Arc, Mutex};
 use std::thread::{self, ThreadId};
@@ -75,8 +76,7 @@ async fn open_fails() {
     calls.assert_off_thread(&["drop store"]);
 
     let calls = Calls::default();
-    let mut config = Config::default();
-    config.request_timeout = Duration::ZERO;
+    let config = Config::default().with_min_ttl(Duration::MAX);
     let opened =
         Driver::open(&config, TokioRuntime::new(), Store::new(&calls, None), LocalLog::new());
     assert!(matches!(opened.await, Err(DriverError::Config(_))));

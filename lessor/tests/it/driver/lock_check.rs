@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
 use lessor::backend::{Backend, BackendError, LockCheck, MemoryBackend, Stored};
-use lessor::driver::{CallError, Driver, Handle, LocalLog};
+use lessor::driver::{CallError, Driver, Handle, LocalLog, Runtime as _};
 use lessor::{Config, LeaseId, LeaseOrder, Request, Transaction, Ttl};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::slow_disk::SlowDisk;
 
@@ -66,13 +66,13 @@ async fn renew_overtakes_a_slow_attach() {
         let handle = start(disk.clone(), session.as_ref()).await;
         let alive = handle.keep_alive(ID).await.unwrap();
         disk.stall_next(Duration::from_secs(3));
-        let started = Instant::now();
+        let started = disk.now();
         let meanwhile = async {
             sleep(Duration::from_millis(100)).await;
             handle.renew(ID).await.unwrap();
-            let renewed = started.elapsed();
+            let renewed = disk.now().saturating_since(started);
             assert_eq!(handle.lookup(ID).await.unwrap().unwrap().items.len(), 1);
-            [renewed, started.elapsed()]
+            [renewed, disk.now().saturating_since(started)]
         };
         let (attached, times) = tokio::join!(handle.attach(ID, ["a"]), meanwhile);
         attached.unwrap();
@@ -87,10 +87,10 @@ async fn renew_awaits_its_grant() {
     let handle = start(disk.clone(), None).await;
     let id = LeaseId::new(8).unwrap();
     disk.stall_next(Duration::from_secs(1));
-    let started = Instant::now();
+    let started = disk.now();
     let renew = async {
         sleep(Duration::from_millis(100)).await;
-        handle.renew(id).await.map(|_| started.elapsed())
+        handle.renew(id).await.map(|_| disk.now().saturating_since(started))
     };
     let (_, _, renewed) =
         tokio::join!(handle.grant(Some(id), TTL), handle.attach(id, ["a"]), renew);

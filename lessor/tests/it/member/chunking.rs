@@ -113,7 +113,7 @@ fn chunked_claim_is_atomic() {
     lessor.check();
 }
 
-/// A renew does not wait for a command on another lease. If a queued entry revokes its lease, it waits and fails.
+/// A renew does not wait for an attach, even to its own lease. If a queued entry revokes its lease, it waits and fails.
 #[test]
 fn renew_during_partial_apply() {
     let mut member = leader();
@@ -131,7 +131,7 @@ fn renew_during_partial_apply() {
     }
     member.request(NOW, Ticket(4), Request::TimeToLive { id: id(3) });
     let renewed = Ok(Response::Renewed { ttl: Ttl::from_secs(30) });
-    assert_eq!(answers(&mut member), [(Ticket(3), renewed.clone())]);
+    assert_eq!(answers(&mut member), [(Ticket(1), renewed.clone()), (Ticket(3), renewed)]);
     let mut chunks = 0;
     while member.is_applying() {
         assert_eq!(answers(&mut member), [], "what it speaks of may be half done");
@@ -141,8 +141,7 @@ fn renew_during_partial_apply() {
     assert_eq!(chunks, 5, "four more of the items, and one of what is behind");
     member.handle_persisted(NOW, LogIndex(5));
     let rest = answers(&mut member);
-    assert_eq!(rest.len(), 3, "{rest:?}");
-    assert!(rest.contains(&(Ticket(1), renewed)));
+    assert_eq!(rest.len(), 2, "{rest:?}");
     let gone = Err(RequestError::Refused(Error::LeaseNotFound));
     assert!(rest.contains(&(Ticket(2), gone)));
     assert!(rest.iter().any(|(ticket, answer)| *ticket == Ticket(4) && answer.is_ok()));

@@ -4,5 +4,6 @@ mod bugs;
 mod chunking;
 mod contract;
 mod fuzzer;
+mod recording;
 mod requests;
 mod scripted;
