@@ -6,7 +6,7 @@ use std::time::Duration;
 use lessor::StateAt;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse};
+use openraft::raft::{AppendEntriesRequest, AppendResult, SnapshotResponse, StreamAppendResult};
 use openraft::raft::{TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse};
 use openraft::type_config::alias::{SnapshotMetaOf, VoteOf};
 use openraft::{EmptyNode, RaftNetworkFactory, RaftNetworkV2};
@@ -45,7 +45,12 @@ async fn serve_connection(raft: Raft, mut stream: TcpStream) -> Result<(), Error
     stream.set_nodelay(true)?;
     loop {
         match receive(&mut stream).await? {
-            Request::Append(it) => send(&mut stream, raft.append_entries(it).await?).await?,
+            Request::Append(it) => {
+                // Only this form of the result can be serialised.
+                let result: StreamAppendResult<Types> =
+                    raft.append_entries(it).await?.map_err(Into::into);
+                send(&mut stream, result).await?;
+            }
             Request::Vote(it) => send(&mut stream, raft.vote(it).await?).await?,
             Request::PreVote(it) => send(&mut stream, raft.pre_vote(it).await?).await?,
             Request::Snapshot(vote, meta, snapshot) => {
@@ -117,8 +122,9 @@ impl RaftNetworkV2<Types> for Peer {
         &mut self,
         request: AppendEntriesRequest<Types>,
         _: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        Ok(self.call(Request::Append(request)).await?)
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
+        let result: StreamAppendResult<Types> = self.call(Request::Append(request)).await?;
+        Ok(result.map_err(Into::into))
     }
 
     async fn vote(
