@@ -395,8 +395,8 @@ fn invalid_expectations() {
 fn invalid_header() {
     let cases = [
         (
-            "schema = 5\nnew_field = 1",
-            "x.toml:1: the scenario has schema 5, but this version replays schemas 1 to 4; use the lessor-sim that it was written for",
+            "schema = 6\nnew_field = 1",
+            "x.toml:1: the scenario has schema 6, but this version replays schemas 1 to 5; use the lessor-sim that it was written for",
         ),
         ("duration = \"1s\"", "x.toml:1: `schema` is missing; add it, for example schema = 1"),
         ("schema = 1", "x.toml:1: `duration` is missing; add it, for example duration = \"60s\""),
@@ -416,8 +416,8 @@ fn invalid_header() {
     for (text, expected) in cases {
         assert_eq!(refusal(text), expected);
     }
-    let other = Scenario::parse("x.toml", "schema = 5");
-    assert!(matches!(other, Err(ScenarioError::OtherSchema { found: 5, line: 1, .. })));
+    let other = Scenario::parse("x.toml", "schema = 6");
+    assert!(matches!(other, Err(ScenarioError::OtherSchema { found: 6, line: 1, .. })));
     let wrong = Scenario::parse("x.toml", "schema = ");
     assert!(matches!(wrong, Err(ScenarioError::Invalid { line: 1, .. })));
 }

@@ -184,7 +184,7 @@ impl Bytes {
 const COMMENTS: [&str; 3] = ["#", "# more of the story", ""];
 
 const LINES: [&str; 15] = [
-    "schema = 5",
+    "schema = 6",
     "seed = 18446744073709551615",
     "members = 7",
     "store = \"journal\"",
