@@ -4,7 +4,7 @@ use lessor::driver::Missed;
 use lessor::{ExpiredBatch, Instant, Member, MemberId, MemberInput, Output, Request};
 
 use super::World;
-use super::parts::levels::Resource;
+use super::audit::resources::Resource;
 use super::parts::observers::Unseen;
 use super::parts::process::ProcessState;
 use crate::judge::{Finding, Kind, Property};

@@ -2,14 +2,12 @@
 
 pub(super) mod action;
 pub(super) mod agenda;
-pub(super) mod audit;
 pub(super) mod calls;
 pub(super) mod deployment;
 pub(super) mod failures;
 pub(super) mod faults;
 pub(super) mod health;
 pub(super) mod herds;
-pub(super) mod levels;
 pub(super) mod log;
 pub(super) mod machines;
 pub(super) mod network;
@@ -17,7 +15,6 @@ pub(super) mod observers;
 pub(super) mod pipe;
 pub(super) mod process;
 mod random;
-pub(super) mod read_back;
 pub(super) mod run;
 pub(super) mod steps;
 pub(super) mod storage;

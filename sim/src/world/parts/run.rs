@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::audit::Audit;
+use crate::world::audit::stages::Audit;
 
 #[derive(Default)]
 pub(crate) struct Run {

@@ -5,18 +5,18 @@ use std::time::Duration;
 use lessor::MemberId;
 use lessor::driver::simulation::QUEUES;
 
-use super::World;
-use super::parts::audit::Audit;
-use super::parts::process::ProcessState;
+use super::stages::Audit;
 use crate::judge::Property;
 use crate::judge::obligation::{MEMBERSHIP_PROGRESS, Obligation, WAKE_UP};
 use crate::model::recipe::Pending;
 use crate::model::text;
+use crate::world::World;
+use crate::world::parts::process::ProcessState;
 
 impl World {
     /// The pending obligations of these members, causes before their effects. Only the oldest request, entry and lease
     /// are listed.
-    pub(super) fn obligations(&self, members: &[MemberId]) -> Vec<Obligation> {
+    pub(in crate::world) fn obligations(&self, members: &[MemberId]) -> Vec<Obligation> {
         let mut pending = Vec::new();
         pending.extend(members.iter().filter_map(|member| self.unfinished_transition(*member)));
         let primary = self.primary().filter(|primary| members.contains(primary));

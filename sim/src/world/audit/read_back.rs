@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use lessor::{LeaseId, MemberId, Request, RequestError, Response, Ttl};
 
-use super::World;
-use super::parts::agenda::Due;
-use super::parts::audit::{Audit, POLL_INTERVAL};
-use super::parts::calls::Caller;
-use super::parts::read_back::ReadBack;
+use super::reader::ReadBack;
+use super::stages::{Audit, POLL_INTERVAL};
+use crate::world::World;
+use crate::world::parts::agenda::Due;
+use crate::world::parts::calls::Caller;
 
 impl World {
     /// Starts the read-back. Returns false if it has already run.
-    pub(super) fn start_read_back(&mut self, members: &[MemberId]) -> bool {
+    pub(in crate::world) fn start_read_back(&mut self, members: &[MemberId]) -> bool {
         if self.run.audit().is_none_or(Audit::has_read_back) {
             return false;
         }
@@ -31,14 +31,14 @@ impl World {
         true
     }
 
-    pub(super) fn send_read(&mut self) {
+    pub(in crate::world) fn send_read(&mut self) {
         let read_back = self.run.audit_mut().and_then(Audit::read_back_mut);
         if let Some((member, request)) = read_back.and_then(|read_back| read_back.request()) {
             self.send_request(Caller::ReadBack, Some(member), request, false);
         }
     }
 
-    pub(super) fn read_answered(&mut self, response: &Result<Response, RequestError>) {
+    pub(in crate::world) fn read_answered(&mut self, response: &Result<Response, RequestError>) {
         let due = match response {
             Ok(Response::Lookup(Some(status))) => {
                 Some(self.due(status.record.id, status.record.ttl))

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use lessor::{LeaseId, MemberId, Request, RequestError, Response};
 
-use super::read_back::ReadBack;
+use super::reader::ReadBack;
 use crate::env::probe::Probe;
 use crate::judge::Property;
 use crate::judge::obligation::{Healthy, Obligation, WAKE_UP};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use lessor::{MemberId, Request, RequestError, Response};
 
-use super::audit::back_off;
+use super::stages::back_off;
 use crate::judge::Property;
 use crate::judge::obligation::{EVENTUAL_EXPIRY, Obligation};
 use crate::model::text;

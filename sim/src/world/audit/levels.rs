@@ -2,12 +2,17 @@
 
 use lessor::MemberId;
 
-use super::World;
-use super::parts::levels::{Level, Owner, Resource};
+use super::resources::{Level, Owner, Resource};
 use crate::judge::obligation::{IDLE_RESOURCES, Obligation};
+use crate::world::World;
 
 impl World {
-    pub(super) fn set_member_level(&mut self, member: MemberId, resource: Resource, count: usize) {
+    pub(in crate::world) fn set_member_level(
+        &mut self,
+        member: MemberId,
+        resource: Resource,
+        count: usize,
+    ) {
         let owner = Owner::Member(member, self.process_number(member));
         self.levels.set(self.run.now(), owner, resource, count);
     }
@@ -26,7 +31,10 @@ impl World {
     }
 
     /// What these members and the running clients have yet to release.
-    pub(super) fn busy_resources(&self, members: &[MemberId]) -> impl Iterator<Item = Obligation> {
+    pub(in crate::world) fn busy_resources(
+        &self,
+        members: &[MemberId],
+    ) -> impl Iterator<Item = Obligation> {
         self.levels.busy().filter_map(|(owner, resource, Level { count, since })| {
             let (name, member) = match owner {
                 Owner::Member(member, process) => {

@@ -5,13 +5,20 @@
 //! their traffic would make up for a lost timer. Last, the audit reads back what clients have seen. Any other run ends on
 //! time, and fails for what is overdue by then.
 
+mod levels;
+mod obligations;
+mod read_back;
+mod reader;
+pub(super) mod resources;
+pub(super) mod stages;
+
 use std::time::Duration;
 
 use lessor::{LeaseId, MemberId, Request, RequestError, Response};
 
+use self::stages::POLL_INTERVAL;
 use super::clients::Recipes;
 use super::parts::agenda::Due;
-use super::parts::audit::POLL_INTERVAL;
 use super::parts::calls::Caller;
 use super::parts::observers::Unseen;
 use super::{HostAction, World};
