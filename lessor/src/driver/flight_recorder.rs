@@ -4,10 +4,7 @@
     reason = "the writer thread and the wall-clock timestamps never affect the engine"
 )]
 
-use std::collections::VecDeque;
-use std::fmt;
-use std::fs::{self, File};
-use std::io::{self, Write as _};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -15,13 +12,14 @@ use std::task::Waker;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use tracing::{error, warn};
+use tracing::error;
 
 use super::Observer;
+use super::recording_files::{DEFAULT_LIMIT, Directory, RecordingFiles, Ring, files_in};
 use crate::recording::{Begin, Writer};
 use crate::{Config, Instant, Member, MemberInput, Output};
 
-/// Records an engine into a directory, so that what happened in production can be replayed: `cargo sim replay FOLDER`
+/// Records an engine into a directory, so that what happened in production can be replayed: `cargo sim replay DIRECTORY`
 /// of the crate `lessor-sim`.
 ///
 /// ```
@@ -72,9 +70,9 @@ pub struct FlightRecorder {
     /// Bytes left in the current file after the records already queued.
     room: usize,
     /// The backlog in bytes above which new records are dropped.
-    most_pending: usize,
+    max_backlog: usize,
     /// Whether records are dropped until the thread catches up.
-    behind: bool,
+    is_dropping: bool,
 }
 
 impl FlightRecorder {
@@ -84,8 +82,8 @@ impl FlightRecorder {
     /// # Errors
     ///
     /// If the directory cannot be created or read.
-    pub fn create(folder: impl AsRef<Path>) -> io::Result<Self> {
-        Self::new(Folder::open(folder.as_ref())?, true)
+    pub fn create(directory: impl AsRef<Path>) -> io::Result<Self> {
+        Self::new(Directory::open(directory.as_ref())?, true)
     }
 
     /// Creates a recorder without a thread, for simulations: call [`write`](Self::write) to flush it to `files`. It
@@ -96,7 +94,7 @@ impl FlightRecorder {
     /// If the files cannot be listed.
     pub fn without_thread(files: impl RecordingFiles + 'static) -> io::Result<Self> {
         let recorder = Self::new(files, false)?;
-        recorder.queue.hungry.store(true, Ordering::Relaxed);
+        recorder.queue.is_writer_idle.store(true, Ordering::Relaxed);
         Ok(recorder)
     }
 
@@ -111,8 +109,8 @@ impl FlightRecorder {
             config: None,
             file_limit: 0,
             room: 0,
-            most_pending: 0,
-            behind: false,
+            max_backlog: 0,
+            is_dropping: false,
         };
         Ok(recorder.with_limit(DEFAULT_LIMIT))
     }
@@ -135,61 +133,57 @@ impl FlightRecorder {
     /// # Errors
     ///
     /// If the directory cannot be read.
-    pub fn files(folder: impl AsRef<Path>) -> io::Result<Vec<PathBuf>> {
-        let paths = fs::read_dir(folder)?.map(|entry| entry.map(|entry| entry.path()));
-        let mut files = paths.collect::<io::Result<Vec<_>>>()?;
-        files.retain(|path| number(path).is_some());
-        files.sort_unstable_by_key(|path| number(path));
-        Ok(files)
+    pub fn files(directory: impl AsRef<Path>) -> io::Result<Vec<PathBuf>> {
+        files_in(directory.as_ref())
     }
 
     /// Starts the next file with a snapshot of the member, or drops records if the backlog is too large.
     #[cold]
     fn start(&mut self, begin: Begin, now: Instant, member: &Member) {
-        self.hand_over();
+        self.enqueue();
         let Some(config) = &self.config else { return };
         {
             let mut pending = self.queue.lock();
-            self.behind = pending.len() > self.most_pending;
-            if self.behind {
+            self.is_dropping = pending.len() > self.max_backlog;
+            if self.is_dropping {
                 return;
             }
             let last = std::mem::take(&mut pending.block);
             pending.ended.push(last);
         }
         self.writer.start(begin, time_of_day(), now, config, member);
-        let state = self.hand_over();
-        self.room = self.file_limit.max(SHARE * state) - state;
+        let state = self.enqueue();
+        self.room = self.file_limit.max(SNAPSHOT_MULTIPLE * state) - state;
         // Simulations use small files and must be able to produce gaps.
-        let least = if self.has_thread { MOST_PENDING } else { self.file_limit.saturating_mul(2) };
-        self.most_pending = least.max(2 * state);
+        let least = if self.has_thread { MAX_BACKLOG } else { self.file_limit.saturating_mul(2) };
+        self.max_backlog = least.max(2 * state);
     }
 
     #[cold]
-    fn is_woken_by(&mut self, waker: &Waker) {
+    fn set_waker(&mut self, waker: &Waker) {
         self.waker = Some(waker.clone());
         self.queue.lock().engine = Some(waker.clone());
     }
 
     /// Resumes recording once the backlog is written.
     #[cold]
-    fn catch_up(&mut self, now: Instant, member: &Member) {
-        let writes = match &self.thread {
+    fn resume(&mut self, now: Instant, member: &Member) {
+        let can_write = match &self.thread {
             Some(thread) => !thread.is_finished(),
             None => self.ring.is_some(),
         };
-        if writes && self.queue.lock().is_empty() {
+        if can_write && self.queue.lock().is_empty() {
             self.start(Begin::Gap, now, member);
         }
     }
 
     /// Queues the buffered records. If the thread is busy, the buffer overflowed, so later records are dropped.
     #[cold]
-    fn feed(&mut self, is_hungry: bool) {
-        if !self.behind {
-            let written = self.hand_over();
+    fn flush_buffer(&mut self, is_writer_idle: bool) {
+        if !self.is_dropping {
+            let written = self.enqueue();
             self.room = self.room.saturating_sub(written);
-            self.behind = !is_hungry;
+            self.is_dropping = !is_writer_idle;
         }
     }
 
@@ -198,21 +192,21 @@ impl FlightRecorder {
         if let Some(ring) = &mut self.ring {
             let mut block = Vec::new();
             let ended = take(&mut self.queue.lock(), &mut block);
-            if ended.is_some_and(|ended| !ring.has_written(ended, &block)) {
+            if ended.is_some_and(|ended| ring.write_batch(ended, &block).is_err()) {
                 self.ring = None;
-                self.behind = true;
+                self.is_dropping = true;
             }
-            self.queue.hungry.store(true, Ordering::Relaxed);
+            self.queue.is_writer_idle.store(true, Ordering::Relaxed);
         }
     }
 
     /// Queues the buffered records for the thread and returns their size in bytes.
-    fn hand_over(&mut self) -> usize {
+    fn enqueue(&mut self) -> usize {
         let mut pending = self.queue.lock();
         let before = pending.block.len();
         self.writer.take_records(&mut pending.block);
         let written = pending.block.len() - before;
-        if written > 0 && self.queue.hungry.swap(false, Ordering::Relaxed) {
+        if written > 0 && self.queue.is_writer_idle.swap(false, Ordering::Relaxed) {
             self.queue.wake.notify_one();
         }
         written
@@ -227,45 +221,45 @@ impl Observer for FlightRecorder {
         let Some(ring) = self.ring.take_if(|_| self.has_thread) else { return };
         let queue = Arc::clone(&self.queue);
         let thread = thread::Builder::new().name("lessor-recorder".to_owned());
-        match thread.spawn(move || ring.record(&queue)) {
+        match thread.spawn(move || write_until_closed(ring, &queue)) {
             Ok(thread) => self.thread = Some(thread),
             Err(error) => {
                 error!(%error, "recording disabled: cannot spawn the writer thread");
-                self.behind = true;
+                self.is_dropping = true;
             }
         }
     }
 
     fn before(&mut self, now: Instant, input: &MemberInput) {
-        if !self.behind {
+        if !self.is_dropping {
             self.writer.input(now, input);
         }
     }
 
     fn after(&mut self, now: Instant, member: &Member) {
-        if self.behind {
-            self.catch_up(now, member);
+        if self.is_dropping {
+            self.resume(now, member);
         } else if self.writer.pending() > self.room {
             self.start(Begin::NextFile, now, member);
         }
     }
 
     fn output(&mut self, output: &Output) {
-        if !self.behind {
+        if !self.is_dropping {
             self.writer.output(output);
         }
     }
 
     fn idle(&mut self) {
-        let is_hungry = self.queue.hungry.load(Ordering::Relaxed);
-        if is_hungry || self.writer.pending() > self.most_pending {
-            self.feed(is_hungry);
+        let is_writer_idle = self.queue.is_writer_idle.load(Ordering::Relaxed);
+        if is_writer_idle || self.writer.pending() > self.max_backlog {
+            self.flush_buffer(is_writer_idle);
         }
     }
 
     fn waits(&mut self, waker: &Waker) {
         if !self.waker.as_ref().is_some_and(|known| known.will_wake(waker)) {
-            self.is_woken_by(waker);
+            self.set_waker(waker);
         }
         self.idle();
     }
@@ -274,8 +268,8 @@ impl Observer for FlightRecorder {
 /// Waits until everything is written.
 impl Drop for FlightRecorder {
     fn drop(&mut self) {
-        if !self.behind {
-            self.hand_over();
+        if !self.is_dropping {
+            self.enqueue();
         }
         self.write();
         self.queue.lock().closed = true;
@@ -294,8 +288,8 @@ impl Drop for FlightRecorder {
 struct Queue {
     pending: Mutex<Pending>,
     wake: Condvar,
-    /// The thread waits for something to write.
-    hungry: AtomicBool,
+    /// Whether the writer thread waits for records.
+    is_writer_idle: AtomicBool,
 }
 
 /// Records queued for the thread.
@@ -319,28 +313,28 @@ impl Queue {
     /// Waits one batching interval, then for records: the tails of finished files and the next block. `None` once the
     /// queue is closed and empty.
     fn next(&self, block: &mut Vec<u8>) -> Option<Vec<Vec<u8>>> {
-        let gathers = |pending: &mut Pending| !pending.closed;
-        let pending = self.wake.wait_timeout_while(self.lock(), GATHER, gathers);
+        let is_open = |pending: &mut Pending| !pending.closed;
+        let pending = self.wake.wait_timeout_while(self.lock(), BATCH_INTERVAL, is_open);
         let (pending, _) = pending.unwrap_or_else(PoisonError::into_inner);
         let engine = pending.engine.clone().filter(|_| pending.is_empty());
-        self.hungry.store(pending.is_empty(), Ordering::Relaxed);
+        self.is_writer_idle.store(pending.is_empty(), Ordering::Relaxed);
         drop(pending);
         if let Some(engine) = engine {
             engine.wake();
         }
-        let idles = |pending: &mut Pending| pending.is_empty() && !pending.closed;
-        let pending = self.wake.wait_while(self.lock(), idles);
+        let has_no_work = |pending: &mut Pending| pending.is_empty() && !pending.closed;
+        let pending = self.wake.wait_while(self.lock(), has_no_work);
         take(&mut pending.unwrap_or_else(PoisonError::into_inner), block)
     }
 }
 
 /// Takes the tails of finished files and the next block, if any.
 fn take(pending: &mut Pending, block: &mut Vec<u8>) -> Option<Vec<Vec<u8>>> {
-    let some = !pending.is_empty();
+    let has_records = !pending.is_empty();
     // The engine reuses the previous block's allocation.
     block.clear();
     std::mem::swap(block, &mut pending.block);
-    some.then(|| std::mem::take(&mut pending.ended))
+    has_records.then(|| std::mem::take(&mut pending.ended))
 }
 
 impl Pending {
@@ -353,173 +347,25 @@ impl Pending {
     }
 }
 
-/// The sequentially numbered files of a recording, in a directory or simulated.
-pub trait RecordingFiles: fmt::Debug + Send {
-    /// The number and size in bytes of each file, oldest first.
-    ///
-    /// # Errors
-    ///
-    /// If the files cannot be listed.
-    fn list(&self) -> io::Result<Vec<(u64, u64)>>;
-
-    /// Creates the next file.
-    ///
-    /// # Errors
-    ///
-    /// If the file cannot be created, or already exists.
-    fn create(&mut self, number: u64) -> io::Result<()>;
-
-    /// Appends to the file that was created last.
-    ///
-    /// # Errors
-    ///
-    /// If the write fails.
-    fn append(&mut self, bytes: &[u8]) -> io::Result<()>;
-
-    /// Removes a file.
-    ///
-    /// # Errors
-    ///
-    /// If the file cannot be removed.
-    fn remove(&mut self, number: u64) -> io::Result<()>;
-}
-
-/// Recording files in a directory.
-struct Folder {
-    path: PathBuf,
-    last: Option<File>,
-}
-
-impl Folder {
-    fn open(path: &Path) -> io::Result<Self> {
-        fs::create_dir_all(path)?;
-        Ok(Self { path: path.to_owned(), last: None })
-    }
-
-    fn path_of(&self, number: u64) -> PathBuf {
-        self.path.join(format!("{PREFIX}{number:08}{SUFFIX}"))
-    }
-}
-
-impl fmt::Debug for Folder {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.path.fmt(f)
-    }
-}
-
-impl RecordingFiles for Folder {
-    fn list(&self) -> io::Result<Vec<(u64, u64)>> {
-        let files = FlightRecorder::files(&self.path)?.into_iter();
-        let numbered = files.filter_map(|path| Some((number(&path)?, path)));
-        numbered.map(|(number, path)| Ok((number, fs::metadata(path)?.len()))).collect()
-    }
-
-    fn create(&mut self, number: u64) -> io::Result<()> {
-        self.last = Some(File::create_new(self.path_of(number))?);
-        Ok(())
-    }
-
-    fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.last.as_mut().map_or(Ok(()), |file| file.write_all(bytes))
-    }
-
-    fn remove(&mut self, number: u64) -> io::Result<()> {
-        fs::remove_file(self.path_of(number))
-    }
-}
-
-/// Keeps the files within their limit.
-#[derive(Debug)]
-struct Ring {
-    files: Box<dyn RecordingFiles>,
-    limit: u64,
-    /// The number and the size in bytes of each file, oldest first.
-    lengths: VecDeque<(u64, u64)>,
-}
-
-impl Ring {
-    fn open(files: impl RecordingFiles + 'static) -> io::Result<Self> {
-        let lengths = files.list()?.into();
-        Ok(Self { files: Box::new(files), limit: DEFAULT_LIMIT, lengths })
-    }
-
-    /// Writes records until the queue closes or a write fails.
-    fn record(mut self, queue: &Queue) {
-        let mut block = Vec::new();
-        while let Some(ended) = queue.next(&mut block) {
-            if !self.has_written(ended, &block) {
-                return;
-            }
+/// The writer thread. It ends when the queue closes or a write fails.
+fn write_until_closed(mut ring: Ring, queue: &Queue) {
+    let mut block = Vec::new();
+    while let Some(ended) = queue.next(&mut block) {
+        if ring.write_batch(ended, &block).is_err() {
+            return;
         }
     }
-
-    /// Writes the tails of finished files, then a block. Logs any failure.
-    fn has_written(&mut self, ended: Vec<Vec<u8>>, block: &[u8]) -> bool {
-        let written = self.write_all(ended, block);
-        if let Err(error) = &written {
-            error!(%error, folder = ?self.files, "recording stopped: write failed");
-        }
-        written.is_ok()
-    }
-
-    fn write_all(&mut self, ended: Vec<Vec<u8>>, block: &[u8]) -> io::Result<()> {
-        for last in ended {
-            self.write_block(&last)?;
-            self.begin_file()?;
-        }
-        self.write_block(block)
-    }
-
-    fn begin_file(&mut self) -> io::Result<()> {
-        let next = self.lengths.back().map_or(1, |(last, _)| last + 1);
-        self.files.create(next)?;
-        self.lengths.push_back((next, 0));
-        self.write(Writer::HEADER)
-    }
-
-    fn write_block(&mut self, records: &[u8]) -> io::Result<()> {
-        if records.is_empty() {
-            return Ok(());
-        }
-        self.write(&Writer::head(records))?;
-        self.write(records)
-    }
-
-    fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.files.append(bytes)?;
-        if let Some((_, length)) = self.lengths.back_mut() {
-            *length += bytes.len() as u64;
-        }
-        while self.lengths.len() > 2
-            && self.lengths.iter().map(|(_, bytes)| bytes).sum::<u64>() > self.limit
-        {
-            if let Some((oldest, _)) = self.lengths.pop_front()
-                && let Err(error) = self.files.remove(oldest)
-            {
-                warn!(%error, number = oldest, "cannot remove an old recording file");
-            }
-        }
-        Ok(())
-    }
-}
-
-/// The number of a file, if it is one of a recording.
-fn number(path: &Path) -> Option<u64> {
-    path.file_name()?.to_str()?.strip_prefix(PREFIX)?.strip_suffix(SUFFIX)?.parse().ok()
 }
 
 fn time_of_day() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
-const PREFIX: &str = "flight-";
-const SUFFIX: &str = ".rec";
-const DEFAULT_LIMIT: u64 = 64 << 20;
 /// How many files share the limit.
 const FILES: u64 = 8;
 /// A file's size limit is at least this multiple of its initial snapshot.
-const SHARE: usize = 4;
+const SNAPSHOT_MULTIPLE: usize = 4;
 /// Records are dropped when the backlog exceeds both this many bytes and twice the file's snapshot.
-const MOST_PENDING: usize = 16 << 20;
+const MAX_BACKLOG: usize = 16 << 20;
 /// The writer thread's batching interval.
-const GATHER: Duration = Duration::from_millis(20);
+const BATCH_INTERVAL: Duration = Duration::from_millis(20);

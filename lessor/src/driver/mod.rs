@@ -35,6 +35,8 @@ mod pinned;
 mod platform;
 #[doc(hidden)]
 pub mod proxy;
+#[cfg(feature = "recording")]
+mod recording_files;
 mod rejection;
 mod runtime;
 #[doc(hidden)]
@@ -51,7 +53,7 @@ pub use self::event_loop::Driver;
 pub use self::executor::Executor;
 pub use self::expired::Expired;
 #[cfg(feature = "recording")]
-pub use self::flight_recorder::{FlightRecorder, RecordingFiles};
+pub use self::flight_recorder::FlightRecorder;
 pub use self::forward::{Forward, Forwarded};
 pub use self::handle::{Granted, Handle, Replied, WeakHandle};
 pub use self::keep_alive::KeepAlive;
@@ -61,6 +63,8 @@ pub use self::observer::Observer;
 #[cfg(feature = "redb")]
 pub use self::open::{open, open_observed, open_store};
 pub(crate) use self::platform::Milestone;
+#[cfg(feature = "recording")]
+pub use self::recording_files::RecordingFiles;
 pub use self::rejection::{Rejection, RejectionKind};
 pub use self::runtime::{Runtime, TokioRuntime};
 pub use self::subscribers::Missed;

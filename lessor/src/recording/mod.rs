@@ -2,7 +2,7 @@
 //! a recording is enough to replay a production incident offline.
 //!
 //! This is the format, without I/O. [`FlightRecorder`](crate::driver::FlightRecorder) writes it to files
-//! while an engine runs; `cargo sim replay FOLDER` of `lessor-sim` replays them. To write your own:
+//! while an engine runs; `cargo sim replay DIRECTORY` of `lessor-sim` replays them. To write your own:
 //!
 //! ```
 //! use lessor::recording::{Begin, Reader, Record, Writer};

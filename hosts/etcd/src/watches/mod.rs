@@ -234,8 +234,9 @@ impl Watches {
     fn remove(&mut self, id: i64) -> bool {
         self.active.remove(&id);
         self.subscriber.unsubscribe(id);
-        let removed = self.watches.remove(&id);
-        removed.inspect(|watch| self.bytes -= size_of(&watch.request)).is_some()
+        let Some(watch) = self.watches.remove(&id) else { return false };
+        self.bytes -= size_of(&watch.request);
+        true
     }
 
     fn respond(&mut self, mut response: WatchResponse, may_split: bool) {

@@ -11,37 +11,39 @@ use super::{Outcome, assert_refuted, equal, holds};
 
 #[test]
 fn replay_is_deterministic() {
-    holds(CASES, |life| replays(by_methods, by_methods, life));
-    holds(CASES, |life| replays(by_methods, as_data, life));
-    holds(CASES, |life| replays(as_data, as_text, life));
+    holds(CASES, |steps| replays(by_methods, by_methods, steps));
+    holds(CASES, |steps| replays(by_methods, as_data, steps));
+    holds(CASES, |steps| replays(as_data, as_text, steps));
 }
 
 #[test]
 fn hash_key_is_unobservable() {
-    holds(CASES, |life| replays(as_data, under_another_key, life));
+    holds(CASES, |steps| replays(as_data, under_another_key, steps));
 }
 
 #[test]
 fn backward_clock_is_clamped() {
-    holds(CASES, |life| time_is_monotonic(by_methods, life));
+    holds(CASES, |steps| time_is_monotonic(by_methods, steps));
 }
 
 #[test]
 fn early_timeout_is_no_op() {
-    holds(CASES, |life| early_is_harmless(by_methods, life));
+    holds(CASES, |steps| early_timeout_is_harmless(by_methods, steps));
 }
 
 #[test]
 fn canary_diverging_replay() {
-    let differs = "what is seen of";
-    assert_refuted(CASES, differs, |life| replays(by_methods, with_two_effects_swapped, life));
-    assert_refuted(CASES, differs, |life| replays(by_methods, with_the_last_answer_lost, life));
-    assert_refuted(CASES, differs, |life| replays(by_methods, with_late_wakes, life));
-    assert_refuted(CASES, differs, |life| replays(by_methods, one_step_behind, life));
-    assert_refuted(CASES, "going back is seen", |life| {
-        time_is_monotonic(with_every_step_as_progress, life)
+    let differs = "the outputs after";
+    assert_refuted(CASES, differs, |steps| replays(by_methods, with_two_effects_swapped, steps));
+    assert_refuted(CASES, differs, |steps| replays(by_methods, with_the_last_answer_lost, steps));
+    assert_refuted(CASES, differs, |steps| replays(by_methods, with_late_timers, steps));
+    assert_refuted(CASES, differs, |steps| replays(by_methods, one_step_behind, steps));
+    assert_refuted(CASES, "a backward clock step changes the outputs", |steps| {
+        time_is_monotonic(with_every_step_as_progress, steps)
     });
-    assert_refuted(CASES, "was not early", |life| early_is_harmless(with_a_fast_clock, life));
+    assert_refuted(CASES, "was not early", |steps| {
+        early_timeout_is_harmless(with_a_fast_clock, steps)
+    });
 }
 
 /// Each input with the host's time, which may go back.
@@ -49,7 +51,7 @@ type Record = Vec<(Instant, Input)>;
 
 /// The observable state of a lessor after an input.
 #[derive(Clone, PartialEq, Eq, Debug)]
-struct Seen {
+struct Observed {
     result: Result<(), Error>,
     effects: Vec<Effect>,
     timeout: Option<Instant>,
@@ -59,16 +61,16 @@ struct Seen {
 // Laws
 
 fn replays(
-    first: fn(&Record) -> Vec<Seen>,
-    again: fn(&Record) -> Vec<Seen>,
-    Any(life): &Any<Vec<Step>>,
+    first: fn(&Record) -> Vec<Observed>,
+    again: fn(&Record) -> Vec<Observed>,
+    Any(steps): &Any<Vec<Step>>,
 ) -> Outcome {
-    let record = live(life);
+    let record = record_run(steps);
     compare(&record, &first(&record), &again(&record))
 }
 
-fn time_is_monotonic(replay: fn(&Record) -> Vec<Seen>, Any(life): &Any<Vec<Step>>) -> Outcome {
-    let record = live(life);
+fn time_is_monotonic(replay: fn(&Record) -> Vec<Observed>, Any(steps): &Any<Vec<Step>>) -> Outcome {
+    let record = record_run(steps);
     let mut latest = Instant::ZERO;
     let forward = record.iter().map(|(now, input)| {
         latest = latest.max(*now);
@@ -76,11 +78,14 @@ fn time_is_monotonic(replay: fn(&Record) -> Vec<Seen>, Any(life): &Any<Vec<Step>
     });
     let found = replay(&record);
     let expected = replay(&forward.collect());
-    equal(&found, &expected, "going back is seen")
+    equal(&found, &expected, "a backward clock step changes the outputs")
 }
 
-fn early_is_harmless(replay: fn(&Record) -> Vec<Seen>, Any(life): &Any<Vec<Step>>) -> Outcome {
-    let record = live(life);
+fn early_timeout_is_harmless(
+    replay: fn(&Record) -> Vec<Observed>,
+    Any(steps): &Any<Vec<Step>>,
+) -> Outcome {
+    let record = record_run(steps);
     let plain = replay(&record);
     let mut longer = Record::new();
     let mut added = Vec::new();
@@ -98,8 +103,8 @@ fn early_is_harmless(replay: fn(&Record) -> Vec<Seen>, Any(life): &Any<Vec<Step>
     }
     let (early, others): (Vec<_>, Vec<_>) =
         replay(&longer).into_iter().enumerate().partition(|(position, _)| added.contains(position));
-    for (position, seen) in early {
-        equal(&seen.effects, &Vec::new(), &format!("input {position} was not early"))?;
+    for (position, observed) in early {
+        equal(&observed.effects, &Vec::new(), &format!("input {position} was not early"))?;
     }
     for ((_, found), expected) in others.into_iter().zip(plain) {
         // The precision of the next deadline may differ.
@@ -109,9 +114,9 @@ fn early_is_harmless(replay: fn(&Record) -> Vec<Seen>, Any(life): &Any<Vec<Step>
     Ok(())
 }
 
-fn compare(record: &Record, one: &[Seen], other: &[Seen]) -> Outcome {
+fn compare(record: &Record, one: &[Observed], other: &[Observed]) -> Outcome {
     for ((input, one), other) in record.iter().zip(one).zip(other) {
-        equal(other, one, &format!("what is seen of {input:?}"))?;
+        equal(other, one, &format!("the outputs after {input:?}"))?;
     }
     equal(&one.len(), &other.len(), "a replay is as long as its record")
 }
@@ -122,12 +127,12 @@ fn compare(record: &Record, one: &[Seen], other: &[Seen]) -> Outcome {
 #[derive(Clone, Debug)]
 enum Step {
     Call(Input),
-    Ahead(Duration),
-    Back(Duration),
+    Advance(Duration),
+    Rewind(Duration),
     /// Sleeps until the lessor's timer.
     Sleep,
     /// Applies the commands that the lessor's pending effects call for.
-    Obey,
+    ExecuteEffects,
 }
 
 impl Draw for Step {
@@ -135,10 +140,10 @@ impl Draw for Step {
         let millis = |g: &mut Gen, end| Duration::from_millis(below(g, end));
         one_of!(g,
             12: Self::Call(_) => Self::Call(any(g)),
-            4: Self::Ahead(_) => Self::Ahead(millis(g, 3_000)),
-            2: Self::Back(_) => Self::Back(millis(g, 8_000)),
+            4: Self::Advance(_) => Self::Advance(millis(g, 3_000)),
+            2: Self::Rewind(_) => Self::Rewind(millis(g, 8_000)),
             4: Self::Sleep => Self::Sleep,
-            2: Self::Obey => Self::Obey,
+            2: Self::ExecuteEffects => Self::ExecuteEffects,
         )
     }
 }
@@ -147,21 +152,21 @@ impl Draw for Step {
 struct Host {
     lessor: Lessor,
     now: Instant,
-    asked: Vec<Effect>,
+    pending: Vec<Effect>,
     record: Record,
 }
 
 /// Records a run that begins with a promotion.
-fn live(steps: &[Step]) -> Record {
+fn record_run(steps: &[Step]) -> Record {
     let lessor = Lessor::new(&config());
     let now = Instant::from_secs(10);
-    let mut host = Host { lessor, now, asked: Vec::new(), record: Vec::new() };
+    let mut host = Host { lessor, now, pending: Vec::new(), record: Vec::new() };
     host.call(Input::Promote { extend: Duration::ZERO });
     for step in steps {
         match step {
             Step::Call(input) => host.call(input.clone()),
-            Step::Ahead(span) => host.now = host.now.saturating_add(*span),
-            Step::Back(span) => {
+            Step::Advance(span) => host.now = host.now.saturating_add(*span),
+            Step::Rewind(span) => {
                 let left = host.now.saturating_since(Instant::ZERO.saturating_add(*span));
                 host.now = Instant::ZERO.saturating_add(left);
             }
@@ -169,7 +174,7 @@ fn live(steps: &[Step]) -> Record {
                 host.now = host.lessor.poll_timeout().unwrap_or(host.now).max(host.now);
                 host.call(Input::Timeout);
             }
-            Step::Obey => host.execute_effects(),
+            Step::ExecuteEffects => host.execute_effects(),
         }
     }
     host.record
@@ -180,11 +185,11 @@ impl Host {
         self.record.push((self.now, input.clone()));
         // A rejection is a valid result.
         let _ = self.lessor.handle_input(self.now, input);
-        self.asked.extend(std::iter::from_fn(|| self.lessor.poll_effect()));
+        self.pending.extend(std::iter::from_fn(|| self.lessor.poll_effect()));
     }
 
     fn execute_effects(&mut self) {
-        for effect in std::mem::take(&mut self.asked) {
+        for effect in std::mem::take(&mut self.pending) {
             match effect {
                 Effect::Expired(batch) => {
                     for id in batch.leases {
@@ -215,21 +220,21 @@ fn replay(
     config: &Config,
     record: &Record,
     call: fn(&mut Lessor, Instant, Input) -> Result<(), Error>,
-) -> Vec<Seen> {
+) -> Vec<Observed> {
     let mut lessor = Lessor::new(config);
     let steps = record.iter().map(|(now, input)| {
         let result = call(&mut lessor, *now, input.clone());
         let effects = std::iter::from_fn(|| lessor.poll_effect()).collect();
-        Seen { result, effects, timeout: lessor.poll_timeout(), digest: lessor.digest() }
+        Observed { result, effects, timeout: lessor.poll_timeout(), digest: lessor.digest() }
     });
     steps.collect()
 }
 
-fn as_data(record: &Record) -> Vec<Seen> {
+fn as_data(record: &Record) -> Vec<Observed> {
     replay(&config(), record, Lessor::handle_input)
 }
 
-fn by_methods(record: &Record) -> Vec<Seen> {
+fn by_methods(record: &Record) -> Vec<Observed> {
     replay(&config(), record, |lessor, now, input| {
         match input {
             Input::Apply(command) => return lessor.apply(now, command),
@@ -248,53 +253,58 @@ fn by_methods(record: &Record) -> Vec<Seen> {
 }
 
 /// Replays the recording after a round trip through text.
-fn as_text(record: &Record) -> Vec<Seen> {
+fn as_text(record: &Record) -> Vec<Observed> {
     let text = serde_json::to_string(record).expect("it can be written");
     as_data(&serde_json::from_str(&text).expect("it can be read"))
 }
 
-fn under_another_key(record: &Record) -> Vec<Seen> {
+fn under_another_key(record: &Record) -> Vec<Observed> {
     replay(&config().with_hash_key(u128::MAX / 3), record, Lessor::handle_input)
 }
 
 // Broken implementations
 
-fn with_two_effects_swapped(record: &Record) -> Vec<Seen> {
-    let mut seen = as_data(record);
-    if let Some(Seen { effects, .. }) = seen.iter_mut().find(|seen| seen.effects.len() > 1) {
+fn with_two_effects_swapped(record: &Record) -> Vec<Observed> {
+    let mut observed = as_data(record);
+    if let Some(Observed { effects, .. }) =
+        observed.iter_mut().find(|observed| observed.effects.len() > 1)
+    {
         effects.swap(0, 1);
     }
-    seen
+    observed
 }
 
-fn with_the_last_answer_lost(record: &Record) -> Vec<Seen> {
-    let mut seen = as_data(record);
-    let answers = |seen: &Seen| matches!(seen.effects.last(), Some(Effect::Renewed { .. }));
-    if let Some(Seen { effects, .. }) = seen.iter_mut().rev().find(|seen| answers(seen)) {
+fn with_the_last_answer_lost(record: &Record) -> Vec<Observed> {
+    let mut observed = as_data(record);
+    let answers =
+        |observed: &Observed| matches!(observed.effects.last(), Some(Effect::Renewed { .. }));
+    if let Some(Observed { effects, .. }) =
+        observed.iter_mut().rev().find(|observed| answers(observed))
+    {
         effects.pop();
     }
-    seen
+    observed
 }
 
-fn with_late_wakes(record: &Record) -> Vec<Seen> {
-    let mut seen = as_data(record);
-    for Seen { timeout, .. } in &mut seen {
+fn with_late_timers(record: &Record) -> Vec<Observed> {
+    let mut observed = as_data(record);
+    for Observed { timeout, .. } in &mut observed {
         *timeout = timeout.map(|at| at.saturating_add(Duration::from_nanos(1)));
     }
-    seen
+    observed
 }
 
 /// Reaches the right state one step late.
-fn one_step_behind(record: &Record) -> Vec<Seen> {
-    let mut seen = as_data(record);
-    for position in (1..seen.len()).rev() {
-        seen[position].digest = seen[position - 1].digest;
+fn one_step_behind(record: &Record) -> Vec<Observed> {
+    let mut observed = as_data(record);
+    for position in (1..observed.len()).rev() {
+        observed[position].digest = observed[position - 1].digest;
     }
-    seen
+    observed
 }
 
 /// Like a host that counts every clock step as elapsed time.
-fn with_every_step_as_progress(record: &Record) -> Vec<Seen> {
+fn with_every_step_as_progress(record: &Record) -> Vec<Observed> {
     let mut sum = Instant::ZERO;
     let mut before = Instant::ZERO;
     let counted = record.iter().map(|(now, input)| {
@@ -306,7 +316,7 @@ fn with_every_step_as_progress(record: &Record) -> Vec<Seen> {
     as_data(&counted.collect())
 }
 
-fn with_a_fast_clock(record: &Record) -> Vec<Seen> {
+fn with_a_fast_clock(record: &Record) -> Vec<Observed> {
     replay(&config(), record, |lessor, now, input| {
         lessor.handle_input(now.saturating_add(Duration::from_millis(1)), input)
     })
