@@ -7,7 +7,7 @@ use clap::Args;
 use serde_json::json;
 
 use crate::compat::successor;
-use crate::judge::Property;
+use crate::judge::{Property, known_bugs};
 
 use super::Tool;
 use super::output::{Target, print};
@@ -23,7 +23,8 @@ pub(crate) struct PropertiesArgs {
 pub(crate) fn run(tool: &Tool, args: &PropertiesArgs) -> u8 {
     let properties = tool.testbed.checkers().properties().map(|property| {
         let known = Property::of_id(property.id);
-        let (needs, broken_by) = known.map_or(("", ""), |it| (it.needs(), it.broken_by()));
+        let needs = known.map_or("", Property::needs);
+        let broken_by = known.map(Property::broken_by).or(known_bugs(property.id)).unwrap_or("");
         (property.id, property.title, needs, broken_by)
     });
     if args.json.is_some() {
@@ -32,8 +33,10 @@ pub(crate) fn run(tool: &Tool, args: &PropertiesArgs) -> u8 {
             Err(code) => return code,
         };
         let properties = properties.map(|(id, title, needs, broken_by)| {
-json!({ "id": id, "title": title, "needs": needs, "broken_by": broken_by, "covered_by": successor(id) })
-});
+            json!({
+                "id": id, "title": title, "needs": needs, "broken_by": broken_by, "covered_by": successor(id),
+            })
+        });
         let document = json!({ "schema": 1, "properties": properties.collect::<Vec<_>>() });
         return target.write_json(0, &document);
     }

@@ -32,6 +32,7 @@ pub(crate) use self::invariant::{
     FactCheck, HISTORY_PROPERTIES, entry_bytes, fact_checks, message_bytes, obligation, registry,
 };
 pub use self::property::Property;
+pub(crate) use self::property::known_bugs;
 pub use self::situation::{Doing, Role, Situation};
 #[doc(hidden)]
 pub use self::subject::KeyRange;

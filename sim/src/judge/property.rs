@@ -1,10 +1,12 @@
-//! The catalogue of built-in properties: ID, name, preconditions and known violations.
+//! The catalogue of built-in properties: ID, name, preconditions and public bug reports.
+
+use std::sync::LazyLock;
 
 use super::Topic;
 use crate::scenario::Need;
 
 macro_rules! catalogue {
-    ($($id:ident $title:literal $needs:literal $broken_by:literal $([$($need:ident)*])?)*) => {
+    ($($id:ident $title:literal $needs:literal $reports:literal $([$($need:ident)*])?)*) => {
         /// A built-in property, as listed in docs/reference/properties.md. A [`Checker`](super::Checker)
         /// defines its own.
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -55,18 +57,35 @@ macro_rules! catalogue {
                 }
             }
 
-            /// Known violations: etcd issues unless stated otherwise, and numbers of known bugs.
-            #[must_use]
-            pub fn broken_by(self) -> &'static str {
+            /// Public reports of violations, which are etcd issues unless stated otherwise.
+            fn reports(self) -> &'static str {
                 match self {
-                    $(Self::$id => $broken_by,)*
+                    $(Self::$id => $reports,)*
                 }
             }
         }
     };
 }
 
+/// The known bugs that break a property, such as `bug 16, raft/03`. A test generates the file from the patches' headers.
+pub(crate) fn known_bugs(id: &str) -> Option<&'static str> {
+    let mut rows = include_str!("known_bugs.txt").lines();
+    rows.find_map(|row| row.strip_prefix(id)?.strip_prefix(": "))
+}
+
 impl Property {
+    /// Known violations: etcd issues unless stated otherwise, and numbers of known bugs.
+    #[must_use]
+    pub fn broken_by(self) -> &'static str {
+        static TEXTS: LazyLock<[String; Property::ALL.len()]> = LazyLock::new(|| {
+            Property::ALL.map(|property| {
+                let reports = Some(property.reports()).filter(|text| !text.is_empty());
+                Vec::from_iter(reports.into_iter().chain(known_bugs(property.id()))).join("; ")
+            })
+        });
+        &TEXTS[self as usize]
+    }
+
     /// Whether this is a liveness property rather than a safety property.
     #[must_use]
     pub fn is_liveness(self) -> bool {
@@ -103,68 +122,68 @@ impl Property {
 
 catalogue! {
     S1 "no early expiry" "" "#2508, #2660, bug 36"
-    S1a "smoothing" "" "bug 16"
-    S1b "monotonic deadline" "" "CockroachDB #121480, #123442; bug 43"
-    S1c "checkpoint safety" "bounded clock drift" "#14078, #14087; bug 31, 32, 46"
-    S1d "renew before expiry" "" "a disk that stalls"
+    S1a "smoothing" "" ""
+    S1b "monotonic deadline" "" "CockroachDB #121480, #123442"
+    S1c "checkpoint safety" "bounded clock drift" "#14078, #14087"
+    S1d "renew before expiry" "" ""
     S2 "TTL guarantee" "bounded clock drift" "#2660, #7029, #12528, #15247"
-    S2a "granted TTL" "" "bug 41"
-    S2b "unique ID" "" "bug 58"
-    S3 "deletion safety" "" "#6102, #8185; bug 22, 23"
-    S3a "complete revoke" "" "bug 14"
+    S2a "granted TTL" "" ""
+    S2b "unique ID" "" ""
+    S3 "deletion safety" "" "#6102, #8185"
+    S3a "complete revoke" "" ""
     S3b "no-op entry" "" "#6093, #21186"
-    S4 "atomicity" "no corruption" "bug 34"
-    S4a "durability" "no corruption" "bug 32, 33"
-    S4b "recovery" "no corruption" "#13508; bug 26, 30; ZOOKEEPER-4837"
-    S4c "log replay" "few leases" "bug 33, 35"
-    S4d "corruption detection" "corruption" "bug 38" [LogDisk ManySeeds]
-    S5 "agreement" "" "#13508; bug 30"
-    S5a "replicated state" "few leases" "bug 30"
-    S6 "primary only" "" "bug 25"
-    S6a "no follower deadlines" "few leases" "#11495, #14078; bug 24, 40"
+    S4 "atomicity" "no corruption" ""
+    S4a "durability" "no corruption" ""
+    S4b "recovery" "no corruption" "#13508; ZOOKEEPER-4837"
+    S4c "log replay" "few leases" ""
+    S4d "corruption detection" "corruption" "" [LogDisk ManySeeds]
+    S5 "agreement" "" "#13508"
+    S5a "replicated state" "few leases" ""
+    S6 "primary only" "" ""
+    S6a "no follower deadlines" "few leases" "#11495, #14078"
     S6b "promotion barrier" "" "#7029"
-    S7 "no resurrection" "" "#9006; bug 9"
-    S7a "at-most-once commit" "" "#21186; bug 35"
-    S8 "unique deadline" "few leases" "#14019; bug 21, 27"
-    S9 "single response" "" "bug 24"
+    S7 "no resurrection" "" "#9006"
+    S7a "at-most-once commit" "" "#21186"
+    S8 "unique deadline" "few leases" "#14019"
+    S9 "single response" "" ""
     S9a "no renew after revoke" "" "#14758, #21389"
     S9b "no stale leader" "" "#15247"
     S9c "no renew after expiry" "" "#14758"
-    S9d "request timeout" "steady clocks" "a disk that stalls"
-    S9e "admission" "" "late renews that crowd out others"
-    S9f "cancellation" "no identical request" "bug 55"
-    S10 "expiry rate limit" "a clock that does not step back" "#9360, #9496, #9699, #11495; bug 47"
+    S9d "request timeout" "steady clocks" ""
+    S9e "admission" "" ""
+    S9f "cancellation" "no identical request" ""
+    S10 "expiry rate limit" "a clock that does not step back" "#9360, #9496, #9699, #11495"
     S11 "term fencing" "" "#12528, #14067, #15247"
-    S12 "determinism" "" "bug 29, 48"
-    S12a "duplicate commit" "" "bug 31, 35"
-    S12b "fail-stop" "" "#9935, #10686; bug 32"
-    S12c "commit order" "" "bug 31"
+    S12 "determinism" "" ""
+    S12a "duplicate commit" "" ""
+    S12b "fail-stop" "" "#9935, #10686"
+    S12c "commit order" "" ""
     S13 "deadline bound" "few leases" "#6537, #9006, #9395, #17642"
     S14 "linearizability" "" "#14758, #15247, #20418"
     S15 "no panic" "" "#6093, #6537, #21186"
-    S16 "backward clock step" "few leases" "bug 36, 37"
-    S17 "exclusive claim" "" "a lock by attaching"
-    S17a "fencing token" "" "a lock without a token"
-    S18 "keep-alive" "" "a guard that noticed an end after a third of its ttl" [Handle]
-    S18a "keep-alive guarantee" "bounded clock drift" "renews of late lessees, a disk that stalls" [Handle]
-    S19 "subscription" "" "unreported backpressure" [Handle ManySeeds]
-    S20 "host keys" "a host with keys" "a late deletion of a key that a lease has again" [HostData]
-    S21 "flight recording" "" "an input that a recording lacks"
-    S22 "forwarding" "members that forward" "a weak handle that forgets to forward" [Peers Handle]
-    S23 "metrics" "a host with metrics" "a counter that leaves out leases without items" [Handle]
-    S24 "display text" "" "a text that leaves out its lease"
+    S16 "backward clock step" "few leases" ""
+    S17 "exclusive claim" "" ""
+    S17a "fencing token" "" ""
+    S18 "keep-alive" "" "" [Handle]
+    S18a "keep-alive guarantee" "bounded clock drift" "" [Handle]
+    S19 "subscription" "" "" [Handle ManySeeds]
+    S20 "host keys" "a host with keys" "" [HostData]
+    S21 "flight recording" "" ""
+    S22 "forwarding" "members that forward" "" [Peers Handle]
+    S23 "metrics" "a host with metrics" "" [Handle]
+    S24 "display text" "" ""
     L1 "timely revoke" "a healthy majority" "#9935, #10686; ZOOKEEPER-2355"
     L2 "lease survival" "a healthy majority, bounded drift after the faults" "#2660; Keeper #111102"
     L3 "convergence" "a healthy majority" "ZOOKEEPER-4837"
-    L4 "revoke retry" "a stable primary" "bug 8"
-    L4a "prompt expiry" "a stable primary" "bug 28"
-    L5 "bounded lifetime" "steady clocks" "#9888, #13294, #13491, #17132, #20273; bug 3"
-    L6 "eventual response" "a healthy majority" "#10492, #14080; bug 24"
-    L7 "leader election" "a healthy majority" "a gate that is too strict"
+    L4 "revoke retry" "a stable primary" ""
+    L4a "prompt expiry" "a stable primary" ""
+    L5 "bounded lifetime" "steady clocks" "#9888, #13294, #13491, #17132, #20273"
+    L6 "eventual response" "a healthy majority" "#10492, #14080"
+    L7 "leader election" "a healthy majority" ""
     L8 "expiry order" "few leases" "#9360"
-    L9 "timer rate" "" "bug 29, 48"
+    L9 "timer rate" "" ""
     L10 "start-up and shutdown" "a healthy majority" "ZOOKEEPER-2355"
-    L11 "deletion retry" "host keys, a healthy majority, steady clocks" "a failed deletion forgotten at a restart" [HostKeys ManySeeds]
-    L12 "request progress" "a healthy majority" "a log that loses what is proposed"
-    SPEC "specification" "at most 256 leases" "any deviation that violates no other property"
+    L11 "deletion retry" "host keys, a healthy majority, steady clocks" "" [HostKeys ManySeeds]
+    L12 "request progress" "a healthy majority" ""
+    SPEC "specification" "at most 256 leases" ""
 }

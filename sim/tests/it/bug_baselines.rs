@@ -1,6 +1,6 @@
-//! Every known bug has a baseline for the scheduled run to compare with.
+//! Every known bug has a baseline for the scheduled run to compare with, and is listed with its properties.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use lessor_sim::campaign::bank::{Baseline, Bug};
@@ -37,4 +37,25 @@ fn campaigns_find_bugs_by_a_named_property() {
             assert!(found.is_empty() || meant, "{} is found by {found:?}", bug.name);
         }
     }
+}
+
+#[test]
+#[expect(clippy::disallowed_methods, reason = "`just bless` sets the variable")]
+fn properties_list_the_bugs_of_the_headers() {
+    let mut bugs = BTreeMap::<String, Vec<String>>::new();
+    for bank in ["", "raft/"] {
+        for bug in Bug::load_all(&load(bank).0).unwrap() {
+            let (number, _) = bug.name.split_once('-').unwrap();
+            for id in &bug.head.breaks {
+                bugs.entry(id.clone()).or_default().push(format!("{bank}{number}"));
+            }
+        }
+    }
+    let rows = bugs.iter().map(|(id, numbers)| format!("{id}: bug {}\n", numbers.join(", ")));
+    let expected = String::from_iter(rows);
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/judge/known_bugs.txt");
+    if std::env::var_os("INSTA_UPDATE").is_some_and(|mode| mode == "always") {
+        std::fs::write(&path, &expected).unwrap();
+    }
+    assert_eq!(std::fs::read_to_string(path).unwrap(), expected, "run: just bless");
 }

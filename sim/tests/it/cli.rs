@@ -88,9 +88,9 @@ fn invalid_scenario_exits_2() {
 
 #[test]
 fn unsupported_schema_rejected() {
-    let (code, message) = refused("schema = 5\n");
+    let (code, message) = refused("schema = 6\n");
     assert_eq!(code, 125);
-    assert!(message.contains("schema 5, but this version replays schemas 1 to 4"), "{message}");
+    assert!(message.contains("schema 6, but this version replays schemas 1 to 5"), "{message}");
 }
 
 #[test]
@@ -317,6 +317,7 @@ fn member_logs_use_virtual_time() {
 fn list_properties() {
     let table = stdout(&sim(&["properties"]));
     assert!(Property::ALL.iter().all(|property| table.contains(property.title())), "{table}");
+    assert_eq!(Property::S10.broken_by(), "#9360, #9496, #9699, #11495; bug 15, 16, 47, 49");
     let json = stdout(&sim(&["properties", "--json", "-"]));
     let json: serde_json::Value = serde_json::from_str(&json).expect("it is JSON");
     let ids: Vec<&str> = json["properties"]

@@ -225,3 +225,14 @@ fn expiry_completes_on_slow_log() {
         [[expect]]\nat = \"20s\"\nlease = 7\npresent = false\n";
     assert_eq!(verdict_of(text), (Verdict::Clean, Vec::new()));
 }
+
+#[test]
+fn documented_share_of_seeds_runs_on_raft() {
+    let testbed = Testbed::new();
+    let is_on_raft = |seed: &u64| testbed.scenario(*seed).to_toml().contains("name = \"raft\"");
+    let percent = ((0..1_000).filter(is_on_raft).count() + 25) / 50 * 5;
+    let text =
+        std::fs::read_to_string(root().join("docs/reference/scenarios.md")).expect("it exists");
+    let sentence = format!("about {percent}% of the seeds run on `raft`");
+    assert!(text.contains(&sentence), "the manual must say: {sentence}");
+}
