@@ -81,10 +81,10 @@ impl<'a> Runner<'a> {
     }
 
     /// Runs a campaign, the shrinker and the tests with one bug active. The campaign ends early once it shows no
-    /// regression against the baseline figures in `before`.
+    /// regression against the baseline figures in `before`. `programs` may build, so it is called only if a campaign runs.
     pub(super) fn measure(
         &mut self,
-        programs: &Programs,
+        programs: impl FnOnce() -> Result<Programs, String>,
         number: usize,
         bug: &Bug,
         before: Option<&Figures>,
@@ -96,6 +96,7 @@ impl<'a> Runner<'a> {
         if is_fuzzed && self.args.gate {
             return Ok(Figures { tests: Some(fuzzed.into_iter().collect()), ..Figures::default() });
         }
+        let programs = &programs()?;
         let budget = self.args.shrink;
         let Found { mut figures, shortest, .. } =
             self.search(&kept, Some(bug)).run(programs, before)?;

@@ -83,16 +83,13 @@ impl<'a> Run<'a> {
             let bank = &banks[position];
             let bug = &bank.all[&number];
             let before = baselines.get(position).and_then(|baseline| baseline.bugs.get(&bug.name));
-            let programs = if self.separate.contains(&number) {
-                workspace
-                    .inject(bug)
-                    .and_then(|()| build(workspace, &args.package, &banks[position..=position]))
-            } else {
-                Ok(programs.clone())
+            let is_separate = self.separate.contains(&number);
+            let injected = if is_separate { workspace.inject(bug) } else { Ok(()) };
+            let programs = || match is_separate {
+                true => build(workspace, &args.package, &banks[position..=position]),
+                false => Ok(programs.clone()),
             };
-            match programs
-                .and_then(|programs| runners[position].measure(&programs, number, bug, before))
-            {
+            match injected.and_then(|()| runners[position].measure(programs, number, bug, before)) {
                 Ok(figures) => {
                     let by = if have_found(&figures) { "  found by a fuzzer" } else { "" };
                     print_error(&format!(

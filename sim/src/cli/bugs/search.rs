@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use super::args::BugsArgs;
 use super::bank::Bank;
 use super::measure::Runner;
 use super::program::{LogFile, within, within_until};
+use super::schemata::SWITCH;
 use super::simulation::{Simulation, Test, failing_seed, violated_property};
 use crate::campaign::bank::{Bug, Figures};
 use crate::campaign::seeds::{Outcome, Tally};
@@ -38,6 +40,8 @@ pub(super) struct Found {
     pub(super) shortest: BTreeMap<String, u64>,
     /// The trace hash of each seed of the campaign.
     pub(super) hashes: BTreeMap<u64, String>,
+    /// The seeds that have failed in the last batch.
+    failed: Vec<Range<u64>>,
     /// Whether a program has hung or crashed. That ends the search, since further seeds would do the same.
     is_over: bool,
 }
@@ -77,15 +81,19 @@ impl Search<'_> {
             let seeds = first..first.saturating_add(count);
             let began = Instant::now();
             let cpu = cpu_of_children();
-            let test = simulation.test();
-            let done = match &test {
-                None => self.fuzz(program, seeds, &mut found)?,
-                Some(test) => self.run_test(program, test, seeds, &mut found)?,
-            };
+            let done = self.run_batch(simulation, program, seeds.clone(), &mut found)?;
             let cpu = cpu_of_children().zip(cpu).map_or(began.elapsed(), |(now, then)| now - then);
-            if test.is_some() {
+            if simulation.test().is_some() {
                 *found.figures.core_ms.get_or_insert(0) +=
                     u64::try_from(cpu.as_millis()).unwrap_or(0);
+            }
+            let failed = std::mem::take(&mut found.failed);
+            if self.bug.is_some() {
+                self.control_failures(
+                    simulation,
+                    program,
+                    if found.is_over { vec![seeds] } else { failed },
+                )?;
             }
             found.figures.seeds += done;
             spent[turn] = Spent { seeds: spent[turn].seeds + done, cpu: spent[turn].cpu + cpu };
@@ -93,14 +101,72 @@ impl Search<'_> {
         Ok(found)
     }
 
+    /// Runs these seeds, and returns how many were run.
+    fn run_batch(
+        &self,
+        simulation: &Simulation,
+        program: &Path,
+        seeds: Range<u64>,
+        found: &mut Found,
+    ) -> Result<u64, String> {
+        match simulation.test() {
+            None => self.fuzz(program, seeds, found),
+            Some(test) => self.run_test(program, test, seeds, found),
+        }
+    }
+
+    /// The number of seeds in the control run. The gate's is short, because most bugs show within a few seeds.
+    fn control_seeds(&self) -> u64 {
+        if self.args.gate && !self.args.bless {
+            self.bank.seeds.min(GATE_CONTROL_SEEDS)
+        } else {
+            self.bank.seeds
+        }
+    }
+
+    /// Checks that failing seeds beyond the control run pass without the bug.
+    fn control_failures(
+        &self,
+        simulation: &Simulation,
+        program: &Path,
+        failed: Vec<Range<u64>>,
+    ) -> Result<(), String> {
+        let controlled = self.args.start.saturating_add(self.control_seeds());
+        let kept = &self.kept.join("control");
+        let control = Search { bug: None, kept, ..*self };
+        for seeds in failed.into_iter().filter(|seeds| seeds.end > controlled) {
+            std::fs::create_dir_all(kept)
+                .map_err(|error| format!("{}: {error}", kept.display()))?;
+            let mut found = Found::default();
+            let ran = control.run_batch(simulation, program, seeds, &mut found);
+            ran.map_err(|what| format!("it also fails without the bug: {what}"))?;
+            if found.is_over {
+                return Err(format!(
+                    "it also hangs or crashes without the bug; see {}",
+                    kept.display()
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    fn command(&self, program: &Path) -> Command {
+        let mut command = self.runner.command(program);
+        if self.bug.is_none() {
+            command.env_remove(SWITCH);
+        }
+        command
+    }
+
     /// Which simulation runs next, and for how many seeds.
     fn next_batch(&self, spent: &[Spent], may_end_early: bool) -> Option<(usize, u64)> {
         let time = self.args.time.unwrap_or(Duration::MAX);
         let left = time.checked_sub(spent.iter().map(|it| it.cpu).sum())?;
-        let unfinished = spent.iter().enumerate().filter(|(_, it)| it.seeds < self.bank.seeds);
+        let total = if self.bug.is_some() { self.bank.seeds } else { self.control_seeds() };
+        let unfinished = spent.iter().enumerate().filter(|(_, it)| it.seeds < total);
         let (turn, Spent { seeds, cpu }) =
             unfinished.min_by_key(|(turn, it)| if *turn == 0 { it.cpu / 4 } else { it.cpu })?;
-        let mut count = self.bank.seeds - seeds;
+        let mut count = total - seeds;
         if may_end_early || self.args.time.is_some() {
             let affordable = left.as_millis() * u128::from(*seeds) / cpu.as_millis().max(1);
             let most =
@@ -115,7 +181,7 @@ impl Search<'_> {
         let json = self.kept.join("campaign.json");
         let count = seeds.end - seeds.start;
         let _ = std::fs::remove_file(&json);
-        let mut fuzz = self.runner.command(program);
+        let mut fuzz = self.command(program);
         fuzz.args(["fuzz", "--keep-going", "--start", &seeds.start.to_string()]);
         fuzz.args(&self.bank.log).args(["--seeds", &count.to_string(), "--json"]).arg(&json);
         let log = LogFile(self.kept.join("campaign.txt"));
@@ -160,6 +226,7 @@ impl Search<'_> {
                 return Err(format!("the testbed itself fails: {}", outcome.findings.join("; ")));
             }
             found.add_hits(fingerprint, outcomes.len() as u64);
+            found.failed.extend(outcomes.iter().map(|one| one.seed..one.seed + 1));
             found.shortest.entry(fingerprint.to_owned()).or_insert(outcomes[0].seed);
         }
         found.hashes.extend(tally.seeds.iter().map(|one| (one.seed, one.hash.clone())));
@@ -177,7 +244,7 @@ impl Search<'_> {
         // The test saves its failures here. A fresh directory keeps the next batch from replaying them.
         let package = tempfile::tempdir_in(self.kept)
             .map_err(|error| format!("{}: {error}", self.kept.display()))?;
-        let mut command = self.runner.command(program);
+        let mut command = self.command(program);
         command
             .args(["--nocapture", "--quiet", "--exact", &test.function])
             .env("CARGO_MANIFEST_DIR", package.path());
@@ -199,6 +266,7 @@ impl Search<'_> {
                 let names_id =
                     self.bug.is_some_and(|bug| bug.head.breaks.iter().any(|it| it == id));
                 found.add_hits(if names_id { id } else { title }, 1);
+                found.failed.push(seed..seed + 1);
                 seed - seeds.start + 1
             }
             (Some(_), None) => found.end_with("crash", count),
@@ -229,6 +297,7 @@ impl Found {
     }
 }
 
+const GATE_CONTROL_SEEDS: u64 = 50;
 /// The exit code of a Rust program whose main thread panics.
 const PANICKED: i32 = 101;
 const CAMPAIGN_TIMEOUT: Duration = Duration::from_secs(1_800);
