@@ -51,14 +51,13 @@
 )]
 
 #[cfg(not(madsim))]
-compile_error!(concat!(
-    "the simulator needs `--cfg madsim` for the whole build. To install it, run:\n\n    \
-     RUSTFLAGS='--cfg madsim' cargo install --locked --git ",
-    env!("CARGO_PKG_REPOSITORY"),
-    " lessor-sim\n\n\
+compile_error!(
+    "the simulator needs `--cfg madsim` for the whole build. To install it, repeat your command with that flag, for \
+     example in a checkout:\n\n    \
+     RUSTFLAGS='--cfg madsim --cfg tokio_unstable' cargo install --locked --path sim\n\n\
      To use it as a dependency, put `[build] rustflags = [\"--cfg\", \"madsim\"]` into .cargo/config.toml of a \
      separate workspace for simulations, run cargo in its directory, and unset RUSTFLAGS, which overrides that file."
-));
+);
 
 #[cfg(madsim)]
 #[cfg_attr(not(feature = "document-internals"), doc(hidden))]
