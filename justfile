@@ -17,10 +17,10 @@ fix:
     cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
     cargo fmt --all
 
-# updates the trace snapshots; review the diff before you commit it
+# updates the trace snapshots and the list of each property's known bugs; review the diff before you commit it
 bless:
     INSTA_UPDATE=always cargo test --package lessor-sim --test it
-    git status --short snapshots
+    git status --short snapshots sim/src/judge
 
 # Separate from `bless`, because it needs the test build of the whole workspace.
 # updates the output in docs/tutorial.md; check that its text still describes it
@@ -64,7 +64,7 @@ mutants *ARGS:
 mutants-campaign most="60" *ARGS:
     cargo sim bugs --mutants {{ most }} --seeds 300 --no-tests --shrink 0s {{ ARGS }}
 
-# counts the seeds that take each branch of the shipped crates, and prints the rarest (docs/reference/measurements.md)
+# counts the seeds that take each branch of the shipped crates, and prints the rarest (docs/internals/testing.md)
 coverage *ARGS:
     python3 -B sim/coverage/rare_branches.py {{ ARGS }}
 
@@ -84,14 +84,14 @@ trials name="":
 # tests a rolling upgrade of lessor-raft from a release, by default 0.1.4
 upgrade from="5fea8c3":
     member=$(RELEASE={{ from }} hosts/raft/released member); STRICT_TIMING=1 LESSOR_RAFT_RELEASED=$member \
-        cargo test --release --package lessor-raft --test it -- processes::upgrade --nocapture
+        cargo test --workspace --test it -- processes::upgrade --nocapture
 
 # runs the benchmarks of the core and the driver (docs/reference/measurements.md)
 bench *ARGS:
     cargo bench --package lessor --all-features {{ ARGS }}
 
 # `--noisy` adds a cache-thrashing neighbour.
-# compares the core with etcd's lessor and a plain heap (docs/reference/measurements.md)
+# compares the core with etcd's lessor and a plain heap (lessor/peers/README.md)
 bench-peers *ARGS:
     lessor/peers/run {{ ARGS }}
 
@@ -132,7 +132,8 @@ semver since="5fea8c3":
         echo "cargo-semver-checks is missing; run: cargo install --locked cargo-semver-checks@0.51.0" >&2; \
         exit 1; \
     }
-    RUSTFLAGS='--cfg madsim --cfg tokio_unstable' RUSTDOCFLAGS='--cfg madsim --cfg tokio_unstable' \
+    CARGO_BUILD_BUILD_DIR=$(realpath -m "${CARGO_TARGET_DIR:-target}/semver-build") \
+        RUSTFLAGS='--cfg madsim --cfg tokio_unstable' RUSTDOCFLAGS='--cfg madsim --cfg tokio_unstable' \
         cargo semver-checks --all-features --release-type minor \
         --baseline-rev {{ since }} --package lessor --package lessor-spec --package lessor-raft --package lessor-sim \
         --package lessor-etcd $(git cat-file -e {{ since }}:hosts/etcd/sim 2>/dev/null && echo --package lessor-etcd-sim)

@@ -11,8 +11,8 @@ step_responses() {
     compare responses "$(url 1)" "$(url 4)" "${REQUESTS:-100000}" "${SEED:-0}"
 }
 
-# Each sample has a new cluster, and the two servers alternate. ROWS and SERVERS choose others, such as `ROWS=put:1` or
-# `SERVERS='lessor release'`.
+# Each sample has a new cluster, and the servers take turns. ROWS and SERVERS choose others, such as `ROWS=put:1` or
+# `SERVERS='lessor release etcd'`. The first server is compared with each of the others.
 step_bench() {
     local row server rows servers
     read -ra rows <<<"${ROWS:-$(echo {grant,put,read,keep-alive}:{1,256} watch:{1,1000} lock:6 failover:1)}"
@@ -27,11 +27,13 @@ step_bench() {
             done
         done
     done
-    echo "row; medians of ${servers[*]}; median, least and greatest ratio of a pair; median p99 in ms of each"
-    for row in "${rows[@]}"; do
-        paste -d ' ' "$work/"{"${servers[0]}","${servers[1]}"}"-$row" | awk '{ print $1, $3, $1 / $3, $2, $4 }' >"$work/pairs"
-        printf '%s; %s %s; %.2f %.2f %.2f; %s %s\n' "$row" "$(quantile 1 0.5)" "$(quantile 2 0.5)" \
-            "$(quantile 3 0.5)" "$(quantile 3 0)" "$(quantile 3 1)" "$(quantile 4 0.5)" "$(quantile 5 0.5)"
+    for server in "${servers[@]:1}"; do
+        echo "row; medians of ${servers[0]} and $server; median, least and greatest ratio of a pair; median p99 in ms of each"
+        for row in "${rows[@]}"; do
+            paste -d ' ' "$work/"{"${servers[0]}","$server"}"-$row" | awk '{ print $1, $3, $1 / $3, $2, $4 }' >"$work/pairs"
+            printf '%s; %s %s; %.2f %.2f %.2f; %s %s\n' "$row" "$(quantile 1 0.5)" "$(quantile 2 0.5)" \
+                "$(quantile 3 0.5)" "$(quantile 3 0)" "$(quantile 3 1)" "$(quantile 4 0.5)" "$(quantile 5 0.5)"
+        done
     done
 }
 
