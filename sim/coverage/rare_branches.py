@@ -1,4 +1,4 @@
-"""Counts in how many seeds each branch of the four shipped crates is taken, and prints the rarest (docs/reference/measurements.md)."""
+"""Counts in how many seeds each branch of the four shipped crates is taken, and prints the rarest (docs/internals/testing.md)."""
 
 import argparse
 import json

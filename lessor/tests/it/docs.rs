@@ -1,4 +1,4 @@
-//! Checks that the tests and scenarios named in docs/reference/semantics.md exist.
+//! Checks that the tests and scenarios named in docs/internals/parity.md exist.
 
 use std::fs;
 use std::path::Path;
@@ -6,10 +6,10 @@ use std::path::Path;
 #[test]
 fn parity_table_references_exist() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("in the workspace");
-    let table = fs::read_to_string(root.join("docs/reference/semantics.md")).expect("it exists");
+    let table = fs::read_to_string(root.join("docs/internals/parity.md")).expect("it exists");
     let named = table.split('`').skip(1).step_by(2);
     let missing: Vec<_> = named.clone().filter(|word| exists(root, word) == Some(false)).collect();
-    assert!(missing.is_empty(), "docs/reference/semantics.md names what is not there: {missing:?}");
+    assert!(missing.is_empty(), "docs/internals/parity.md names what is not there: {missing:?}");
     assert!(named.filter(|word| exists(root, word).is_some()).count() > 80, "it names its tests");
 }
 
