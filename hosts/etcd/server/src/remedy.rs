@@ -48,6 +48,12 @@ fn of_log(message: String, cause: &LogError, config: &Config) -> String {
             | RaftError::Truncated { .. }
             | RaftError::WrongMember { .. }),
         ) => advise(message, error.remedy(), config),
+        // An emptied member founds a cluster of all listed members, which differs from one that was restored or has grown.
+        Some(RaftError::GroupMismatch(_)) => {
+            format!(
+                "{message}. If the cluster has served before and this member has lost its store, replace this member"
+            )
+        }
         Some(_) => message,
         None => advise(message, Remedy::Restart, config),
     }
