@@ -6,10 +6,11 @@ use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use super::pool;
-use crate::host::{Options, Testbed};
+pub use crate::compat::campaign::replay_all;
+use crate::host::{Job, Testbed};
 use crate::record::report::{Report, Verdict};
 use crate::record::trace::Line;
-use crate::scenario::Scenario;
+use crate::scenario::Script;
 
 /// A replayed scenario, with its file and timing.
 #[expect(missing_docs, reason = "the names of some fields say it all")]
@@ -25,25 +26,16 @@ pub struct Replayed {
 }
 
 impl Replayed {
-    /// Replays a scenario.
-    #[must_use]
-    pub fn once(testbed: &Testbed, path: &Path, scenario: &Scenario) -> Self {
-        Self::with(testbed, path, scenario, &Options::default())
-    }
-
-    /// Replays a scenario, with options.
-    #[must_use]
-    pub fn with(testbed: &Testbed, path: &Path, scenario: &Scenario, options: &Options) -> Self {
+    pub(crate) fn of(testbed: &Testbed, path: &Path, scenario: &Script, job: Job<'_>) -> Self {
         let start = Instant::now();
-        let report = testbed.replay_with(scenario, options);
+        let report = testbed.run(scenario, job);
         Self { path: path.to_path_buf(), report, differs: None, wall: start.elapsed() }
     }
 
     /// Replays a scenario twice, to check determinism.
-    #[must_use]
-    pub fn twice(testbed: &Testbed, path: &Path, scenario: &Scenario) -> Self {
-        let once = Self::once(testbed, path, scenario);
-        let again = testbed.replay(scenario).trace;
+    pub(crate) fn verified(testbed: &Testbed, path: &Path, scenario: &Script) -> Self {
+        let once = Self::of(testbed, path, scenario, Job::Plain);
+        let again = testbed.run(scenario, Job::Plain).trace;
         let differs = (again.hash() != once.report.trace.hash())
             .then(|| parted(once.report.trace.lines(), again.lines()));
         Self { differs, ..once }
@@ -88,11 +80,10 @@ pub struct Batch {
     pub wall: Duration,
 }
 
-/// Replays each scenario twice, on `jobs` threads or one per core, until all are done or
-/// `interrupted` is set. Calls `begun` with each scenario's index, and `done` with its result.
-pub fn replay_all(
+/// Implements [`replay_all`].
+pub(crate) fn replay_scripts(
     testbed: &Testbed,
-    scenarios: &[(PathBuf, Scenario)],
+    scenarios: &[(PathBuf, Script)],
     jobs: Option<u16>,
     interrupted: &AtomicBool,
     begun: impl Fn(usize) + Sync,
@@ -101,7 +92,7 @@ pub fn replay_all(
     let start = Instant::now();
     let replayed = pool::map(jobs, scenarios, interrupted, |number, (path, scenario)| {
         begun(number);
-        let replayed = Replayed::twice(testbed, path, scenario);
+        let replayed = Replayed::verified(testbed, path, scenario);
         done(number, &replayed);
         replayed
     });

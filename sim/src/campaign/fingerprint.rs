@@ -1,5 +1,6 @@
 //! Identifies kinds of failure.
 
+use crate::judge::Reported;
 use crate::record::report::{Report, Unmet, Verdict};
 use crate::record::source_path::portable;
 
@@ -13,14 +14,14 @@ pub fn fingerprint(report: &Report) -> String {
         Verdict::Clean | Verdict::Stopped | Verdict::Vacuous => false,
         Verdict::Liveness | Verdict::Safety | Verdict::Nondeterminism | Verdict::Testbed => true,
     };
-    match (&report.panic, report.violations.first()) {
+    match (&report.panic, report.violated().next()) {
         _ if !fails => String::new(),
         (Some(panic), _) => {
             format!("panic-{}-{}", portable(&panic.file).replace('/', "-"), panic.line)
         }
-        (None, Some(violation)) => match violation.deviation_parts() {
-            Some((_, clause)) => format!("SPEC-{}", clause.name()),
-            None => violation.id().to_owned(),
+        (None, Some(Reported { finding, .. })) => match finding.clause {
+            Some(clause) => format!("SPEC-{}", clause.name()),
+            None => finding.id.into(),
         },
         (None, None) => EXPECTATION.to_owned(),
     }

@@ -8,7 +8,7 @@ use rand_chacha::rand_core::{Rng, SeedableRng};
 
 use crate::record::reach::Cell;
 use crate::record::report::Report;
-use crate::scenario::{Scenario, Script, ScriptStep};
+use crate::scenario::{Script, ScriptStep};
 
 /// The coverage so far, and the scenarios that first reached it.
 #[derive(Debug, Default)]
@@ -30,9 +30,9 @@ enum Feature {
 
 impl Corpus {
     /// Records a run's coverage, and keeps its scenario if any is new.
-    pub fn learn(&mut self, scenario: &Scenario, report: &Report) {
+    pub(crate) fn add(&mut self, scenario: &Script, report: &Report) {
         if self.note(report) {
-            self.kept.push(scenario.into());
+            self.kept.push(scenario.clone());
         }
     }
 
@@ -56,8 +56,7 @@ impl Corpus {
 
     /// A corpus scenario with one to four mutations. Returns `None` if the corpus is empty, the
     /// result is invalid, or a generated scenario is due.
-    #[must_use]
-    pub fn mutated(&self, seed: u64) -> Option<Scenario> {
+    pub(crate) fn mutate(&self, seed: u64) -> Option<Script> {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let mut draw = |end: usize| {
             let drawn = random.next_u64() % u64::try_from(end.max(1)).unwrap_or(u64::MAX);
@@ -77,7 +76,7 @@ impl Corpus {
         scenario.story = format!("Changed from {}, which reached something new.", scenario.seed);
         scenario.seed = seed;
         // Failures are saved as files, so a mutation that no file can express is useless.
-        scenario.round_trips().then(|| Scenario::from(&scenario))
+        scenario.round_trips().then_some(scenario)
     }
 }
 

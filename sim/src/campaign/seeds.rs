@@ -19,12 +19,12 @@ use serde::{Deserialize, Serialize};
 pub use super::fingerprint::fingerprint;
 use super::guided::Corpus;
 use super::pool;
+pub use crate::compat::campaign::fuzz;
 use crate::compat::successor;
-use crate::host::{Options, Testbed};
+use crate::host::{Job, Options, Testbed};
 use crate::record::coverage::MARKS;
 use crate::record::report::{FaultCount, Report, Verdict};
-use crate::scenario::Need;
-use crate::scenario::Scenario;
+use crate::scenario::{Need, Scenario, Script};
 use crate::world::REQUIREMENTS;
 
 /// The seeds and options of a campaign.
@@ -111,7 +111,7 @@ impl CampaignId {
 pub(crate) fn generator(testbed: &Testbed) -> String {
     let mut hasher = twox_hash::xxhash3_128::Hasher::new();
     for seed in 0..SAMPLE {
-        hasher.write(testbed.scenario(seed).to_toml().as_bytes());
+        hasher.write(testbed.script(seed).to_toml().as_bytes());
     }
     format!("{:032x}", hasher.finish_128())
 }
@@ -212,13 +212,12 @@ pub struct Tally {
     pub wall_ms: u64,
 }
 
-/// Runs a campaign until it runs out of seeds or time, has too many failures, or `interrupted` is set. Calls `begun`
-/// with each seed, and `done` with its outcome, its scenario and the number of distinct fingerprints so far.
-pub fn fuzz(
+/// Implements [`fuzz`], but leaves it to `done` to keep the mutated scenarios that fail.
+pub(crate) fn run_campaign(
     plan: &Plan,
     interrupted: &AtomicBool,
     begun: impl Fn(u64) + Sync,
-    done: impl Fn(&Outcome, &Scenario, usize) + Sync,
+    done: impl Fn(&Outcome, &Script, usize) + Sync,
 ) -> Tally {
     let start = Instant::now();
     let tally = Mutex::new(Tally::default());
@@ -240,11 +239,11 @@ pub fn fuzz(
     pool::each(plan.jobs, |number| {
         let Some(seed) = campaign.seed(shard, number).filter(|_| !enough()) else { return false };
         begun(seed);
-        let changed = if plan.guided { corpus().mutated(seed) } else { None };
+        let changed = if plan.guided { corpus().mutate(seed) } else { None };
         let (outcome, scenario, report, verified) = run(plan, seed, changed);
         // Scenarios are large, and only a guided campaign needs them again.
         if plan.guided {
-            corpus().learn(&scenario, &report);
+            corpus().add(&scenario, &report);
         } else {
             corpus().note(&report);
         }
@@ -256,9 +255,6 @@ pub fn fuzz(
         drop(failures);
         done(&outcome, &scenario, count);
         let mut tally = tally.lock().unwrap_or_else(PoisonError::into_inner);
-        if outcome.guided && !outcome.fingerprint.is_empty() {
-            tally.changed.insert(seed, scenario);
-        }
         tally.add(outcome, &report, verified);
         true
     });
@@ -279,19 +275,17 @@ pub fn fuzz(
 
 /// Replays a seed, or the mutated scenario that replaces it. Also returns whether a second replay ran to check
 /// determinism. Unless the scenario is mutated, that replay runs in a fresh process.
-fn run(plan: &Plan, seed: u64, changed: Option<Scenario>) -> (Outcome, Scenario, Report, bool) {
+fn run(plan: &Plan, seed: u64, changed: Option<Script>) -> (Outcome, Script, Report, bool) {
     let begin = Instant::now();
     let guided = changed.is_some();
-    let script = changed.as_ref().map_or_else(|| plan.testbed.script(seed), Into::into);
-    let report = plan.testbed.replay_for_verdict(&script, &Options::default());
-    // Only the released callback needs this form.
-    let scenario = changed.unwrap_or_else(|| Scenario::from(&script));
+    let scenario = changed.unwrap_or_else(|| plan.testbed.script(seed));
+    let report = plan.testbed.run(&scenario, Job::Verdict(&Options::default()));
     let mut outcome = Outcome { guided, ..Outcome::new(&report) };
     outcome.wall_us = u64::try_from(begin.elapsed().as_micros()).unwrap_or(u64::MAX);
     let verify = !outcome.fingerprint.is_empty() || (!guided && seed.is_multiple_of(VERIFIED));
     if verify {
         let again = if guided {
-            Ok(plan.testbed.replay_script(&script, &Options::default()).trace.hash())
+            Ok(plan.testbed.run(&scenario, Job::Plain).trace.hash())
         } else {
             elsewhere(&plan.testbed, &plan.program, seed, &[]).map(|there| there.hash)
         };
@@ -472,12 +466,6 @@ impl Tally {
         missing
     }
 
-    /// Returns the scenario that the campaign ran for this seed.
-    #[must_use]
-    pub fn scenario(&self, testbed: &Testbed, seed: u64) -> Scenario {
-        self.changed.get(&seed).cloned().unwrap_or_else(|| testbed.scenario(seed))
-    }
-
     /// The failures by fingerprint, those with the fewest events first.
     #[must_use]
     pub fn failures(&self) -> BTreeMap<&str, Vec<&Outcome>> {
@@ -646,10 +634,10 @@ mod tests {
     #[test]
     fn dependency_panic_is_portable() {
         let scenario =
-            Scenario::parse("x.toml", "schema = 1\nduration = \"1s\"").expect("it is valid");
+            Script::from_toml("x.toml", "schema = 1\nduration = \"1s\"").expect("it is valid");
         let reports = ["/home/ann", "/Users/ben/madsim"].map(|home| {
             let file = format!("{home}/.cargo/registry/src/index-12ab/raft-0.7.0/src/raft.rs");
-            let mut world = crate::world::World::new(&(&scenario).into());
+            let mut world = crate::world::World::new(&scenario);
             world.panicked(crate::record::report::Panic {
                 message: "no".to_owned(),
                 file,

@@ -11,17 +11,18 @@ use std::time::Duration;
 
 use lessor::{Config, HostCommand, LeaseId, MemberId, Request, Ttl};
 
-use super::fingerprint::fails_like;
+pub(crate) use self::goal::Goal;
 use super::{deadline, pool};
+pub use crate::compat::shrink::{Shrunk, shrink, shrink_by};
 use crate::generate::recipe_steps;
-use crate::host::{Options, Testbed};
-use crate::scenario::deployment::Settings;
+use crate::host::Testbed;
 use crate::scenario::operation::{Activity, Disruption, Operation, Workload};
 use crate::scenario::{
     Clocks, Configs, Crash, CrashWhen, DELAYS, Delays, Disks, Ending, Expectation, Fault, Herd,
-    Instruction, NetworkSettings, PartName, Scenario, Script, Signed, Span, Unsynced, Upkeep,
+    Instruction, NetworkSettings, PartName, Script, Signed, Span, Unsynced, Upkeep,
 };
 
+mod goal;
 mod operation;
 
 /// The time and threads that a search may use.
@@ -35,69 +36,43 @@ pub struct Budget {
     pub interrupted: Arc<AtomicBool>,
 }
 
-/// The result of shrinking.
-#[derive(Clone, Debug)]
-pub struct Shrunk {
-    /// The shortest scenario that was found.
-    pub scenario: Scenario,
-    /// The number of candidates tried.
-    pub tried: u64,
-    /// Whether the search reached a local minimum before its time ran out.
-    pub complete: bool,
+/// The result of a search, with the fields of [`Shrunk`].
+pub(crate) struct Shortest {
+    pub(crate) scenario: Script,
+    pub(crate) tried: u64,
+    pub(crate) complete: bool,
 }
 
-/// Shrinks a scenario that fails with this fingerprint, and calls `progress` with each smaller
-/// scenario that still fails.
-pub fn shrink(
+/// Implements [`shrink`].
+pub(crate) fn shrink_failure(
     testbed: &Testbed,
-    scenario: &Scenario,
+    scenario: &Script,
     goal: &str,
     budget: &Budget,
-    progress: impl Fn(&Scenario),
-) -> Shrunk {
-    let scenario = &Script::from(scenario);
-    let progress = |best: &Script| progress(&best.into());
-    let replay = |candidate: &Script, give_up: &Arc<AtomicBool>| {
-        let options = Options { give_up: Some(give_up.clone()), ..Options::default() };
-        testbed.replay_for_verdict(candidate, &options)
-    };
+    progress: &dyn Fn(&Script),
+) -> Shortest {
     deadline::within(budget.time, &budget.interrupted, |over| {
-        let original = replay(scenario, over);
-        let fails = |candidate: &Script, give_up: &Arc<AtomicBool>| {
-            testbed.validate_script(candidate).is_ok()
-                && fails_like(&replay(candidate, give_up), goal, &original)
-                && !give_up.load(Ordering::Relaxed)
-        };
-        let mut search = Search::new(scenario, budget.jobs, over, &fails, &progress);
-        search.cut_after(original.failed_at());
+        let goal = Goal::new(testbed, scenario, goal, over);
+        let fails = |candidate: &Script, cancelled: &_| goal.fails(candidate, cancelled);
+        let mut search = Search::new(scenario, budget.jobs, over, &fails, progress);
+        search.cut_after(goal.failed_at());
         search.run()
     })
 }
 
-/// As [`shrink`], with a custom failure predicate. The predicate gets a cancellation flag, which is
-/// set once its result is no longer needed.
-pub fn shrink_by(
-    scenario: &Scenario,
-    budget: &Budget,
-    fails: impl Fn(&Scenario, &Arc<AtomicBool>) -> bool + Sync,
-    progress: impl Fn(&Scenario),
-) -> Shrunk {
-    let fails = |candidate: &Script, cancelled: &_| fails(&candidate.into(), cancelled);
-    shrink_script(&scenario.into(), budget, &fails, &|best| progress(&best.into()))
-}
-
+/// Implements [`shrink_by`].
 pub(crate) fn shrink_script(
     scenario: &Script,
     budget: &Budget,
     fails: Fails<'_>,
     progress: &dyn Fn(&Script),
-) -> Shrunk {
+) -> Shortest {
     deadline::within(budget.time, &budget.interrupted, |over| {
         Search::new(scenario, budget.jobs, over, fails, progress).run()
     })
 }
 
-type Fails<'a> = &'a (dyn Fn(&Script, &Arc<AtomicBool>) -> bool + Sync);
+pub(crate) type Fails<'a> = &'a (dyn Fn(&Script, &Arc<AtomicBool>) -> bool + Sync);
 
 struct Search<'a> {
     best: Script,
@@ -125,7 +100,7 @@ impl<'a> Search<'a> {
     }
 
     /// Simplifies until nothing changes or the budget is spent.
-    fn run(mut self) -> Shrunk {
+    fn run(mut self) -> Shortest {
         while !self.is_over() {
             let before = self.best.clone();
             self.each(explicit_recipes);
@@ -141,30 +116,7 @@ impl<'a> Search<'a> {
                 break;
             }
         }
-        self.imply_settings();
-        Shrunk {
-            complete: !self.is_over(),
-            tried: self.tried,
-            scenario: Scenario::from(&self.best),
-        }
-    }
-
-    /// Tries the deployment settings that a seed implies, since any other settings need an extra step in a
-    /// [`Scenario`].
-    fn imply_settings(&mut self) {
-        let parts = |it: &Settings| (it.custom_storage, it.defers_commits);
-        let alike =
-            (0..).filter(|it| parts(&Settings::of_seed(*it)) == parts(&self.best.deployment));
-        let implied =
-            |seed| Script { seed, deployment: Settings::of_seed(seed), ..self.best.clone() };
-        let mut candidates = alike.take(2).chain([self.best.seed]).map(implied);
-        if !self.best.has_implied_settings()
-            && let Some(found) =
-                candidates.find(|it| !self.is_over() && (self.fails)(it, &self.over))
-        {
-            self.best = found;
-            (self.progress)(&self.best);
-        }
+        Shortest { complete: !self.is_over(), tried: self.tried, scenario: self.best }
     }
 
     /// Drops what follows the failure, so that candidates that pass do not run to the original end.
@@ -722,7 +674,7 @@ const SEEDS: u64 = 16;
 mod tests {
     use super::*;
     use crate::generate::generate;
-    use crate::scenario::Action;
+    use crate::scenario::{Action, Scenario};
 
     fn budget(time: Duration) -> Budget {
         Budget { time, jobs: Some(1), interrupted: Arc::default() }

@@ -10,10 +10,11 @@ use std::time::Duration;
 
 use super::fingerprint::{fails_like, fingerprint};
 use super::pool;
+pub use crate::compat::campaign::why;
 use crate::generate::generate_sparse;
-use crate::host::{Fork, Options, Testbed};
+use crate::host::{Fork, Job, Options, Testbed};
 use crate::record::report::Report;
-use crate::scenario::{Instruction, Scenario, Script, ScriptStep};
+use crate::scenario::{Instruction, Script, ScriptStep};
 
 /// A point in a run, and how many futures from it fail.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -47,11 +48,10 @@ const REFINEMENTS: u32 = 3;
 /// How long a future runs past the time of the failure, unless the failure was found at the end.
 const BEHIND: Duration = Duration::from_secs(10);
 
-/// Measures how many futures fail like the run in `first`, at points up to its first violation. Returns the points that
-/// were measured before any interruption, in order of time.
-pub fn why(
+/// Implements [`why`].
+pub(crate) fn measure(
     testbed: &Testbed,
-    scenario: &Scenario,
+    scenario: &Script,
     first: &Report,
     jobs: Option<u16>,
     interrupted: &Arc<AtomicBool>,
@@ -63,7 +63,7 @@ pub fn why(
     let failed_at = first.failed_at();
     let at_the_end = failed_at >= scenario.duration;
     let until = Some(failed_at + BEHIND).filter(|_| !at_the_end);
-    let mut scenario = Script::from(scenario);
+    let mut scenario = scenario.clone();
     match unmet {
         Some(unmet) if violation.is_none() => scenario.expect_only(unmet.line),
         Some(_) | None => scenario.expects.clear(),
@@ -78,7 +78,7 @@ pub fn why(
                 let fork = Some(Fork { at, seed: *seed });
                 let give_up = Some(interrupted.clone());
                 let options = Options { fork, until, give_up, ..Options::default() };
-                fails_like(&testbed.replay_for_verdict(&future, &options), &goal, first)
+                fails_like(&testbed.run(&future, Job::Verdict(&options)), &goal, first)
             };
             let count = |seeds: RangeInclusive<u32>| {
                 let failed = seeds.map(u64::from).take_while(|_| running()).filter(fails).count();

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use zip::write::SimpleFileOptions;
 use zip::{ZipArchive, ZipWriter};
 
+use crate::host::Job;
 use crate::record::picture::timeline;
 use crate::record::report::Report;
 
@@ -62,8 +63,8 @@ pub(crate) fn run(tool: &Tool, args: &BundleArgs) -> u8 {
         scenario.seed,
         path.display()
     ));
-    let report = tool.testbed.replay_closely(&scenario);
-    let explained = tool.testbed.explain(&scenario, &report);
+    let report = tool.testbed.run(&scenario, Job::Focus(&tool.testbed.run(&scenario, Job::Plain)));
+    let explained = tool.testbed.run(&scenario, Job::Explain(&report));
     let about = About::of(tool, &report);
     // Line numbers appear in the trace, so the file is copied verbatim.
     let text = if as_seed(&args.what).is_some() {

@@ -4,7 +4,7 @@ use super::Tool;
 use super::fuzz::this_program;
 use super::output::{BAD_INPUT, print_error};
 use crate::debugger;
-use crate::host::Options;
+use crate::host::{Job, Options};
 use crate::record::breakpoint::Breakpoint;
 use crate::scenario::Script;
 
@@ -20,11 +20,11 @@ pub(super) fn run(
         BAD_INPUT
     };
     let options = Options { events: at.detail(), ..Options::default() };
-    let replay_to = |step| tool.testbed.replay_to_step(scenario, &options, step).verdict().code();
+    let replay_to = |step| tool.testbed.run(scenario, Job::Break(&options, step)).verdict().code();
     if let Some(step) = step {
         return Ok(replay_to(step));
     }
-    let report = tool.testbed.replay_script(scenario, &options);
+    let report = tool.testbed.run(scenario, Job::Trace(&options));
     let (stop, what) = at.locate(&report).map_err(refused)?;
     print_error(&format!("stopping before {what}"));
     if debugger::is_attached() {

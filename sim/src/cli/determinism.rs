@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
-use crate::campaign::seeds::{Elsewhere, Plan, elsewhere, fuzz};
-use crate::host::{Options, Testbed};
+use crate::campaign::seeds::{Elsewhere, Plan, elsewhere, run_campaign};
+use crate::host::{Job, Options, Testbed};
 use crate::record::report::Verdict;
 use crate::record::trace::Focus;
 
@@ -123,7 +123,7 @@ impl Work {
     fn hashes(&self, jobs: Option<u16>) -> Vec<(u64, String)> {
         let plan = Plan { jobs, ..self.plan.clone() };
         let done = |_: &_, _: &_, _| self.progress.done();
-        let tally = fuzz(&plan, &self.interrupt.flag(), |_| {}, done);
+        let tally = run_campaign(&plan, &self.interrupt.flag(), |_| {}, done);
         tally.seeds.into_iter().map(|outcome| (outcome.seed, outcome.hash)).collect()
     }
 
@@ -138,7 +138,8 @@ impl Work {
     fn on_fresh_threads(&self, base: &[(u64, String)]) -> Vec<String> {
         let seeds = base.iter().take_while(|_| !self.interrupt.is_requested());
         let differ = seeds.filter_map(|(seed, hash)| {
-            let other = self.plan.testbed.replay(&self.plan.testbed.scenario(*seed)).trace.hash();
+            let other =
+                self.plan.testbed.run(&self.plan.testbed.script(*seed), Job::Plain).trace.hash();
             self.progress.done();
             (other != *hash).then(|| format!("seed {seed}: {hash} and {other}"))
         });
@@ -174,10 +175,10 @@ fn first_divergence(
     shown: &Elsewhere,
 ) -> String {
     let focus = Focus { all: true, ..Focus::default() };
-    let scenario = testbed.scenario(seed);
+    let scenario = testbed.script(seed);
     let here = |options: &Options| -> Vec<_> {
         testbed
-            .replay_with(&scenario, options)
+            .run(&scenario, Job::Trace(options))
             .trace
             .lines()
             .iter()

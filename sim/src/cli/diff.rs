@@ -5,9 +5,9 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use crate::host::{Options, Testbed};
+use crate::host::{Job, Options, Testbed};
 use crate::record::trace::{Focus, Line};
-use crate::scenario::Scenario;
+use crate::scenario::Script;
 
 use super::Tool;
 use super::input::generate_or_load;
@@ -34,8 +34,8 @@ pub(crate) fn run(tool: &Tool, args: &DiffArgs) -> u8 {
             (Err(code), _) | (_, Err(code)) => return code,
         };
     print_error(&format!("replaying {} and {}", one.name, other.name));
-    let first = tool.testbed.replay(&one).trace;
-    let second = tool.testbed.replay(&other).trace;
+    let first = tool.testbed.run(&one, Job::Plain).trace;
+    let second = tool.testbed.run(&other, Job::Plain).trace;
     if first.hash() == second.hash() {
         print(&format!("the same: hash {} over {} events\n", first.hash(), first.events()));
         return 0;
@@ -69,10 +69,10 @@ fn describe(here: Option<&Line>, there: Option<&Line>) -> (String, String) {
 }
 
 /// Every event of a scenario.
-fn all(testbed: &Testbed, scenario: &Scenario) -> Vec<Line> {
+fn all(testbed: &Testbed, scenario: &Script) -> Vec<Line> {
     let focus = Focus { all: true, ..Focus::default() };
     let options = Options { focus, ..Options::default() };
-    testbed.replay_with(scenario, &options).trace.lines().to_vec()
+    testbed.run(scenario, Job::Trace(&options)).trace.lines().to_vec()
 }
 
 /// The first lines in which two traces differ.

@@ -12,9 +12,9 @@ use strum::VariantArray as _;
 
 use crate::campaign::machine::try_machine;
 use crate::campaign::pool::cores;
-use crate::campaign::seeds::{Ended, Outcome, Plan, Tally, fuzz};
+use crate::campaign::seeds::{Ended, Outcome, Plan, Tally, run_campaign};
 use crate::compat::successor;
-use crate::host::HANG_TIMEOUT;
+use crate::host::{HANG_TIMEOUT, Job};
 use crate::judge::{Property, Situation};
 use crate::model::text;
 use crate::record::basis::Basis;
@@ -22,7 +22,7 @@ use crate::record::evidence::Evidence;
 use crate::record::picture::timeline;
 use crate::record::reach::Cell;
 use crate::record::report::{LIVENESS_MARKER, Report, Verdict};
-use crate::scenario::{FaultKind, Scenario};
+use crate::scenario::{FaultKind, Script};
 
 use super::campaign_page::campaign_page;
 use super::input::{seed, shard, time};
@@ -89,9 +89,10 @@ pub(crate) fn run(tool: &Tool, args: &FuzzArgs) -> u8 {
     let progress = Progress::begin("seeds", total, &interrupt);
     let virtual_ms = AtomicU64::new(0);
     let kept = Mutex::new(BTreeMap::<String, usize>::new());
+    let mutated = Mutex::new(Mutated::new());
     let position = |seed: u64| usize::try_from(seed).unwrap_or(usize::MAX);
     let begun = |seed: u64| interrupt.begin(position(seed), format!("seed {seed}"));
-    let mut tally = fuzz(&plan, &interrupt.flag(), begun, |outcome, scenario, failures| {
+    let mut tally = run_campaign(&plan, &interrupt.flag(), begun, |outcome, scenario, failures| {
         interrupt.end(position(outcome.seed));
         let passed = virtual_ms.fetch_add(outcome.virtual_ms, Ordering::Relaxed);
         let hours = (passed + outcome.virtual_ms) / 3_600_000;
@@ -100,6 +101,12 @@ pub(crate) fn run(tool: &Tool, args: &FuzzArgs) -> u8 {
         progress.done();
         if outcome.fingerprint.is_empty() {
             return;
+        }
+        if outcome.guided {
+            mutated
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .insert(outcome.seed, scenario.clone());
         }
         let mut kept = kept.lock().unwrap_or_else(PoisonError::into_inner);
         let before = kept.entry(outcome.fingerprint.clone()).or_default();
@@ -112,17 +119,18 @@ pub(crate) fn run(tool: &Tool, args: &FuzzArgs) -> u8 {
         }
     });
     drop(progress);
+    let mutated = &mutated.into_inner().unwrap_or_else(PoisonError::into_inner);
     tally.machine = machine;
     if tally.seeds.is_empty() && !interrupt.is_requested() {
         print_error("no seed was replayed; give more --seeds, more --time, or another --shard");
         // `merge` needs the result of an empty shard too.
-        return show(tool, &tally, target, NOTHING_RAN);
+        return show(tool, &tally, mutated, target, NOTHING_RAN);
     }
     for outcomes in tally.failures().into_values() {
         for outcome in
             outcomes.into_iter().take(KEPT).filter(|outcome| !directory(outcome).exists())
         {
-            save(tool, outcome, &tally.scenario(&tool.testbed, outcome.seed));
+            save(tool, outcome, &scenario_of(tool, mutated, outcome.seed));
         }
     }
     let code = if interrupt.is_requested() { INTERRUPTED } else { tally.verdict().code() };
@@ -132,7 +140,14 @@ pub(crate) fn run(tool: &Tool, args: &FuzzArgs) -> u8 {
             html.write(code, &campaign_page(&tool.called, &|id| tool.label(id), &tally, path))
         }
     };
-    show(tool, &tally, target, code)
+    show(tool, &tally, mutated, target, code)
+}
+
+/// The mutated scenarios that have failed, by seed.
+type Mutated = BTreeMap<u64, Script>;
+
+fn scenario_of(tool: &Tool, mutated: &Mutated, seed: u64) -> Script {
+    mutated.get(&seed).cloned().unwrap_or_else(|| tool.testbed.script(seed))
 }
 
 fn plan(tool: &Tool, args: &FuzzArgs) -> Result<Plan, u8> {
@@ -161,7 +176,7 @@ fn plan(tool: &Tool, args: &FuzzArgs) -> Result<Plan, u8> {
 }
 
 /// Saves the scenario and ends the process, since nothing else ends the thread that hangs.
-fn exit_on_hang(command: &str, scenario: &Scenario, at: Duration) -> ! {
+fn exit_on_hang(command: &str, scenario: &Script, at: Duration) -> ! {
     let seed = scenario.seed;
     let secs = HANG_TIMEOUT.as_secs();
     print_error(&format!(
@@ -249,12 +264,12 @@ pub(crate) fn this_program() -> Result<PathBuf, u8> {
     })
 }
 
-pub(super) fn show(tool: &Tool, tally: &Tally, target: Target, code: u8) -> u8 {
+pub(super) fn show(tool: &Tool, tally: &Tally, mutated: &Mutated, target: Target, code: u8) -> u8 {
     let document = serde_json::to_value(tally).expect("a tally has only text as keys");
     let prints = target.leaves_stdout();
     let code = target.write_json(code, &document);
     if prints && !tally.seeds.is_empty() {
-        print(&summary(tool, tally));
+        print(&summary(tool, tally, mutated));
     }
     code
 }
@@ -265,16 +280,21 @@ pub(super) fn directory(outcome: &Outcome) -> PathBuf {
 }
 
 /// Saves what is needed to inspect a failure, and to replay it after the generator has changed.
-fn save(tool: &Tool, outcome: &Outcome, scenario: &Scenario) {
-    let report = tool.testbed.replay_closely(scenario);
-    keep(&directory(outcome), scenario, &report, &tool.testbed.explain(scenario, &report));
+fn save(tool: &Tool, outcome: &Outcome, scenario: &Script) {
+    let report = tool.testbed.run(scenario, Job::Focus(&tool.testbed.run(scenario, Job::Plain)));
+    keep(
+        &directory(outcome),
+        scenario,
+        &report,
+        &tool.testbed.run(scenario, Job::Explain(&report)),
+    );
 }
 
 /// Writes a failed run's scenario, the trace of `report` and the timeline of `explained` to a directory. Returns whether
 /// that succeeded.
 pub(super) fn keep(
     directory: &Path,
-    scenario: &Scenario,
+    scenario: &Script,
     report: &Report,
     explained: &Report,
 ) -> bool {
@@ -288,7 +308,7 @@ pub(super) fn keep(
     written.is_ok()
 }
 
-fn summary(tool: &Tool, tally: &Tally) -> String {
+fn summary(tool: &Tool, tally: &Tally, mutated: &Mutated) -> String {
     let mut text = if tool.verbose { statistics(tally) } else { String::new() };
     if tool.verbose && !tally.hidden.is_empty() {
         let hidden: Vec<_> = tally.hidden.iter().map(String::as_str).collect();
@@ -307,8 +327,9 @@ fn summary(tool: &Tool, tally: &Tally) -> String {
         for finding in first.findings.iter().take(5) {
             let _ = writeln!(text, "  {finding}");
         }
-        let scenario = tally.scenario(&tool.testbed, first.seed);
-        let explained = tool.testbed.explain(&scenario, &tool.testbed.replay(&scenario));
+        let scenario = scenario_of(tool, mutated, first.seed);
+        let explained =
+            tool.testbed.run(&scenario, Job::Explain(&tool.testbed.run(&scenario, Job::Plain)));
         text.push_str(&Evidence::of(&explained).to_text("  | "));
         let command = &tool.called.command;
         let name = name_of(&tool.called, first);

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 pub(crate) use crate::model::shell::seed;
-use crate::scenario::{Scenario, ScenarioError};
+use crate::scenario::{ScenarioError, Script};
 
 use super::output::{BAD_INPUT, CANNOT_CHECK, NOTHING_RAN, print_error};
 use super::{Tool, bundle};
@@ -105,10 +105,10 @@ fn broken_link(path: &Path) -> Option<String> {
 }
 
 /// The scenario of a seed or of a file.
-pub(crate) fn generate_or_load(tool: &Tool, what: &Path) -> Result<Scenario, u8> {
+pub(crate) fn generate_or_load(tool: &Tool, what: &Path) -> Result<Script, u8> {
     let text = what.to_str().unwrap_or_default();
     match seed(text) {
-        Ok(seed) => Ok(tool.testbed.scenario(seed)),
+        Ok(seed) => Ok(tool.testbed.script(seed)),
         Err(wrong) if is_like_a_seed(text) && !what.exists() => {
             print_error(&format!("{text}: {wrong}; there is no file of that name either"));
             Err(BAD_INPUT)
@@ -118,18 +118,18 @@ pub(crate) fn generate_or_load(tool: &Tool, what: &Path) -> Result<Scenario, u8>
 }
 
 /// Loads a scenario file, or reports why this testbed cannot replay it.
-pub(crate) fn load(tool: &Tool, path: &Path) -> Result<Scenario, u8> {
+pub(crate) fn load(tool: &Tool, path: &Path) -> Result<Script, u8> {
     let scenario = if bundle::is_one(path) {
         let (about, text) = bundle::read(path).map_err(|what| {
             print_error(&what);
             BAD_INPUT
         })?;
-        Scenario::parse(format!("{}.toml", about.name), &text)
+        Script::from_toml(format!("{}.toml", about.name), &text)
     } else {
-        Scenario::load(path)
+        Script::from_file(path)
     };
     let scenario = scenario.map_err(|error| refuse(&error))?;
-    tool.testbed.validate(&scenario).map_err(|unknown| {
+    tool.testbed.validate_script(&scenario).map_err(|unknown| {
         print_error(&format!("{}: {unknown}", path.display()));
         BAD_INPUT
     })?;

@@ -33,7 +33,7 @@ pub(crate) fn run(tool: &Tool, args: &MergeArgs) -> u8 {
                 print_error("a shard was interrupted, so the campaign is incomplete");
             }
             let code = if interrupted { INTERRUPTED } else { merged.verdict().code() };
-            show(&on_log_of(tool, &merged), &merged, target, code)
+            show(&on_log_of(tool, &merged), &merged, &[].into(), target, code)
         }
         Err(what) => {
             print_error(&what);

@@ -163,7 +163,7 @@ impl Tool {
 
     /// A fingerprint, preceded by its property's name if it has one.
     fn label(&self, id: &str) -> String {
-        let title = self.testbed.checkers().title_of(crate::campaign::property_of(id));
+        let title = self.testbed.checkers.title_of(crate::campaign::property_of(id));
         title.map_or_else(|| id.to_owned(), |title| format!("{title} ({id})"))
     }
 

@@ -21,7 +21,7 @@ pub(crate) struct PropertiesArgs {
 
 /// Prints the catalogue, and returns the exit code.
 pub(crate) fn run(tool: &Tool, args: &PropertiesArgs) -> u8 {
-    let properties = tool.testbed.checkers().properties().map(|property| {
+    let properties = tool.testbed.checkers.properties().map(|property| {
         let known = Property::of_id(property.id);
         let needs = known.map_or("", Property::needs);
         let broken_by = known.map(Property::broken_by).or(known_bugs(property.id)).unwrap_or("");

@@ -11,7 +11,7 @@ use serde_json::json;
 
 use crate::campaign::batch::Replayed;
 use crate::campaign::seeds::fingerprint;
-use crate::host::Options;
+use crate::host::{Job, Options};
 use crate::judge::Subject;
 use crate::record::breakpoint::Breakpoint;
 use crate::record::events::Detail;
@@ -19,7 +19,8 @@ use crate::record::evidence::Evidence;
 use crate::record::lanes::{View, lanes};
 use crate::record::picture::timeline;
 use crate::record::report::{Report, Verdict};
-use crate::record::trace::{Annotation, Focus, Line, folded};
+use crate::record::retries::fold;
+use crate::record::trace::{Annotation, Focus, Line};
 use crate::scenario::Herd;
 
 use super::input::{generate_or_load, seed, time};
@@ -121,7 +122,7 @@ pub(crate) fn run(tool: &Tool, args: &ReplayArgs) -> u8 {
 
 fn run_scenario(tool: &Tool, args: &ReplayArgs) -> Result<u8, u8> {
     let mut scenario = generate_or_load(tool, &args.what)?;
-    scenario = scenario.with_seed(args.seed.unwrap_or(scenario.seed));
+    scenario.seed = args.seed.unwrap_or(scenario.seed);
     if args.scenario {
         print(&scenario.to_toml());
         return Ok(0);
@@ -139,20 +140,20 @@ fn run_scenario(tool: &Tool, args: &ReplayArgs) -> Result<u8, u8> {
         log::start(level);
     }
     if let Some(at) = &args.breakpoint {
-        return debug::run(tool, &(&scenario).into(), at, args.step);
+        return debug::run(tool, &scenario, at, args.step);
     }
     let running = Interrupt::default();
     running.begin(0, scenario.name.clone());
     let progress = Progress::begin("replays", Some(1), &running);
     let options = Options { focus: focus(args), until: args.until, ..Options::default() };
-    let mut replayed = Replayed::with(&tool.testbed, &args.what, &scenario, &options);
+    let mut replayed = Replayed::of(&tool.testbed, &args.what, &scenario, Job::Trace(&options));
     if let Some(focus) = closer(&options, &replayed.report) {
         let options = Options { focus, ..options };
-        replayed = Replayed::with(&tool.testbed, &args.what, &scenario, &options);
+        replayed = Replayed::of(&tool.testbed, &args.what, &scenario, Job::Trace(&options));
     }
     let explained = targets.detail(args, &replayed.report, &scenario.herds)?.map(|detail| {
         let options = Options { events: Some(detail), until: args.until, ..Options::default() };
-        tool.testbed.replay_with(&scenario, &options)
+        tool.testbed.run(&scenario, Job::Trace(&options))
     });
     drop(progress);
     let about = bundle::is_one(&args.what).then(|| bundle::read(&args.what)).and_then(Result::ok);
@@ -271,7 +272,8 @@ impl Targets {
         let lines = shown(args, replayed);
         let mut document = record(replayed);
         document["schema"] = json!(1);
-        document["trace"] = json!(lines.iter().map(ToString::to_string).collect::<Vec<_>>());
+        document["trace"] =
+            json!(lines.iter().map(|(line, _)| line.to_string()).collect::<Vec<_>>());
         let prints = self.prints_text();
         let code = self.json.write_json(replayed.verdict().code(), &document);
         let code = self.events.write(code, events);
@@ -306,7 +308,7 @@ pub(super) fn focus(args: &ReplayArgs) -> Focus {
 }
 
 /// The trace lines that pass the arguments' filters.
-fn shown<'r>(args: &ReplayArgs, replayed: &'r Replayed) -> Vec<&'r Line> {
+fn shown<'r>(args: &ReplayArgs, replayed: &'r Replayed) -> Vec<(&'r Line, &'r Annotation)> {
     let leases = Vec::from_iter(args.lease.iter().copied().map(Subject::Lease));
     let of_lease = |(line, note): &(&Line, &Annotation)| {
         leases.is_empty() || line.is_general() || note.tag.names_any(&leases)
@@ -325,9 +327,9 @@ fn shown<'r>(args: &ReplayArgs, replayed: &'r Replayed) -> Vec<&'r Line> {
     let of_kind = |line: &Line| {
         args.kind.is_empty() || args.kind.iter().any(|kind| resolve_kind(kind) == line.kind)
     };
-    let lines = replayed.report.trace.annotated().filter(of_lease).map(|(line, _)| line);
-    let lines = lines.filter(|line| in_time(line) && of_kind(line));
-    lines.filter(|line| of_member(line) && has_text(line)).collect()
+    let lines = replayed.report.trace.annotated().filter(of_lease);
+    let lines = lines.filter(|(line, _)| in_time(line) && of_kind(line));
+    lines.filter(|(line, _)| of_member(line) && has_text(line)).collect()
 }
 
 /// Maps the aliases that `--kind` accepts for compatibility to the kinds that the trace prints.
@@ -349,13 +351,13 @@ fn view(args: &ReplayArgs) -> View {
 fn text(
     args: &ReplayArgs,
     replayed: &Replayed,
-    lines: &[&Line],
+    lines: &[(&Line, &Annotation)],
     besides: &[String],
     ending: &str,
 ) -> String {
     let report = &replayed.report;
     let mut text = String::new();
-    for line in folded(lines) {
+    for line in fold(lines) {
         let _ = writeln!(text, "{line}");
     }
     let some = lines.len() < report.trace.lines().len();

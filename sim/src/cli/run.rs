@@ -8,12 +8,13 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::json;
 
-use crate::campaign::batch::{Batch, Replayed, replay_all};
+use crate::campaign::batch::{Batch, Replayed, replay_scripts};
 use crate::campaign::pool::cores;
+use crate::host::Job;
 use crate::judge::Judgements;
 use crate::record::idle_faults::IdleFaults;
 use crate::record::report::Verdict;
-use crate::scenario::Scenario;
+use crate::scenario::Script;
 
 use super::Tool;
 use super::fuzz::{SCENARIO, TIMELINE, keep};
@@ -92,7 +93,7 @@ fn replay(tool: &Tool, args: &RunArgs, paths: &[PathBuf]) -> u8 {
         }
     };
     let Batch { replayed, wall } =
-        replay_all(&tool.testbed, &scenarios, args.jobs, &interrupt.flag(), begun, done);
+        replay_scripts(&tool.testbed, &scenarios, args.jobs, &interrupt.flag(), begun, done);
     drop(progress);
     let verdict = replayed.iter().map(Replayed::verdict).max().unwrap_or(Verdict::Clean);
     let code = if interrupt.is_requested() { INTERRUPTED } else { verdict.code() };
@@ -121,7 +122,7 @@ fn load_all(
     tool: &Tool,
     paths: &[PathBuf],
     interrupt: &Interrupt,
-) -> Result<Vec<(PathBuf, Scenario)>, u8> {
+) -> Result<Vec<(PathBuf, Script)>, u8> {
     let progress = Progress::begin("files read", Some(paths.len() as u64), interrupt);
     let mut scenarios = Vec::new();
     let mut code = 0;
@@ -157,7 +158,7 @@ fn command(tool: &Tool, replayed: &Replayed) -> String {
 
 fn summary(
     tool: &Tool,
-    scenarios: &[(PathBuf, Scenario)],
+    scenarios: &[(PathBuf, Script)],
     replayed: &[Replayed],
     wall: Duration,
 ) -> String {
@@ -204,8 +205,9 @@ fn summary(
         let mut kept = path.clone();
         let mut picture = String::new();
         if let Some((_, scenario)) = scenarios.iter().find(|(path, _)| *path == one.path) {
-            let report = tool.testbed.replay_closely(scenario);
-            let explained = tool.testbed.explain(scenario, &report);
+            let report =
+                tool.testbed.run(scenario, Job::Focus(&tool.testbed.run(scenario, Job::Plain)));
+            let explained = tool.testbed.run(scenario, Job::Explain(&report));
             text.push_str(&Evidence::of(&explained).to_text("  | "));
             let directory = Path::new(KEPT).join(&report.name);
             if keep(&directory, scenario, &report, &explained) {

@@ -7,11 +7,12 @@ use clap::Args;
 
 use crate::campaign::batch::Replayed;
 use crate::campaign::seeds::fingerprint;
-use crate::campaign::shrink::{Budget, Shrunk, shrink};
+use crate::campaign::shrink::{Budget, Shortest, shrink_failure};
+use crate::host::Job;
 use crate::record::evidence::Evidence;
 use crate::record::idle_faults::IdleFaults;
 use crate::record::picture::timeline;
-use crate::scenario::{Scenario, Script};
+use crate::scenario::Script;
 
 use super::Tool;
 use super::input::{generate_or_load, time};
@@ -60,7 +61,7 @@ pub(crate) fn run(tool: &Tool, args: &ShrinkArgs) -> u8 {
         args.time.as_secs_f64()
     ));
     let progress = Progress::begin("changes", None, &interrupt);
-    let first = Replayed::once(&tool.testbed, &args.what, &scenario);
+    let first = Replayed::of(&tool.testbed, &args.what, &scenario, Job::Plain);
     let goal = fingerprint(&first.report);
     if goal.is_empty() {
         let what = args.what.display();
@@ -78,14 +79,12 @@ pub(crate) fn run(tool: &Tool, args: &ShrinkArgs) -> u8 {
     // Keep only the unmet expectation. Otherwise another one that fails for lack of steps would count as the same
     // failure.
     if let (None, Some(unmet)) = (first.report.violations.first(), first.report.unmet.first()) {
-        let mut script = Script::from(&scenario);
-        script.expect_only(unmet.line);
-        scenario = Scenario::from(&script);
+        scenario.expect_only(unmet.line);
     }
     progress.say(&format!("violates {goal}, {size}"));
     let time = args.time.saturating_sub(first.wall);
     let budget = Budget { time, jobs: args.jobs, interrupted: interrupt.flag() };
-    let shrunk = shrink(&tool.testbed, &scenario, &goal, &budget, |best| {
+    let shrunk = shrink_failure(&tool.testbed, &scenario, &goal, &budget, &|best| {
         progress.done();
         progress.say(&format!("violates {goal}, {size} → {}", self::size(best)));
     });
@@ -97,9 +96,9 @@ pub(crate) fn run(tool: &Tool, args: &ShrinkArgs) -> u8 {
 /// Verifies, writes and prints the result, and returns the exit code.
 fn finish(
     tool: &Tool,
-    scenario: &Scenario,
+    scenario: &Script,
     goal: &str,
-    shrunk: Shrunk,
+    shrunk: Shortest,
     output: &Path,
     target: Target,
     interrupt: &Interrupt,
@@ -107,7 +106,7 @@ fn finish(
     let mut found = shrunk.scenario;
     // Once the bug is fixed, the remaining faults may have no effect.
     found.may_miss = true;
-    let again = tool.testbed.replay(&found);
+    let again = tool.testbed.run(&found, Job::Plain);
     if fingerprint(&again) != goal {
         print_error(&format!("nondeterminism: the shrunk scenario did not violate {goal} again"));
         return crate::record::report::Verdict::Nondeterminism.code();
@@ -122,7 +121,7 @@ fn finish(
     IdleFaults::of(&again).add_to(&mut found.story);
     let code = target.write(again.verdict().code(), &found.to_toml());
     let looks = output.with_extension("html");
-    let explained = tool.testbed.explain(&found, &again);
+    let explained = tool.testbed.run(&found, Job::Explain(&again));
     if let Err(error) = std::fs::write(&looks, timeline(&explained, &[])) {
         print_error(&format!("{}: cannot save the timeline: {error}", looks.display()));
     }
@@ -152,8 +151,8 @@ fn finish(
 }
 
 /// Describes a scenario's size.
-fn size(scenario: &Scenario) -> String {
-    let steps = count(Script::from(scenario).steps.len(), "step", "steps");
+fn size(scenario: &Script) -> String {
+    let steps = count(scenario.steps.len(), "step", "steps");
     let leases: usize = scenario.herds.iter().map(|herd| herd.leases as usize).sum();
     match scenario.herds.len() {
         0 => steps,

@@ -11,7 +11,8 @@ use serde_json::json;
 use crate::campaign::batch::Replayed;
 use crate::campaign::deadline;
 use crate::campaign::seeds::fingerprint;
-use crate::campaign::why::{FUTURES, Moment, decisive, why};
+use crate::campaign::why::{FUTURES, Moment, decisive, measure};
+use crate::host::Job;
 use crate::model::text;
 use crate::record::evidence::Evidence;
 use crate::record::picture::timeline;
@@ -63,7 +64,7 @@ pub(crate) fn run(tool: &Tool, args: &WhyArgs) -> u8 {
         scenario.name,
         args.time.as_secs_f64()
     ));
-    let first = Replayed::once(&tool.testbed, &args.what, &scenario);
+    let first = Replayed::of(&tool.testbed, &args.what, &scenario, Job::Plain);
     let goal = fingerprint(&first.report);
     if goal.is_empty() {
         let what = args.what.display();
@@ -75,7 +76,7 @@ pub(crate) fn run(tool: &Tool, args: &WhyArgs) -> u8 {
     let done = || progress.done();
     let time = args.time.saturating_sub(first.wall);
     let (moments, complete) = deadline::within(time, &interrupt.flag(), |cancelled| {
-        let moments = why(&tool.testbed, &scenario, &first.report, args.jobs, cancelled, done);
+        let moments = measure(&tool.testbed, &scenario, &first.report, args.jobs, cancelled, done);
         (moments, !cancelled.load(Ordering::Relaxed))
     });
     drop(progress);
@@ -85,7 +86,7 @@ pub(crate) fn run(tool: &Tool, args: &WhyArgs) -> u8 {
         );
     }
     let code = if interrupt.is_requested() { INTERRUPTED } else { first.verdict().code() };
-    let explained = tool.testbed.explain(&scenario, &first.report);
+    let explained = tool.testbed.run(&scenario, Job::Explain(&first.report));
     let decided = decisive(&moments);
     let lines = decided.map(|decided| lines(&explained, decided)).unwrap_or_default();
     let document = json!({

@@ -72,6 +72,6 @@ impl Finding {
     /// Converts the finding of a [`FactCheck`].
     pub(crate) fn into_broken(self) -> Broken {
         let property = Property::of_id(&self.id).expect("a fact check has a released property");
-        Broken { property, what: self.message, member: self.member, lease: self.lease }
+        Broken { property, what: self.message_with_rule(), member: self.member, lease: self.lease }
     }
 }

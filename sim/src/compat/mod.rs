@@ -1,19 +1,17 @@
 //! Conversions between extensible types and released types that cannot gain variants or fields.
 
+#[cfg(all(madsim, not(lessor_sim_no_cli)))]
+pub(crate) mod campaign;
 pub(crate) mod invariant;
+pub(crate) mod record;
 pub(crate) mod scenario;
+#[cfg(madsim)]
+pub(crate) mod shrink;
+#[cfg(madsim)]
+mod testbed;
+pub(crate) mod violation;
 
-use std::time::Duration;
-
-use lessor::LeaseId;
-use lessor_spec::Clause;
-
-use crate::judge::{Finding, Property, PropertyDef, Violation};
-use crate::record::trace::Line;
-
-/// Placeholders for properties without a variant, so that `Property::is_liveness` stays correct.
-const SAFETY: Property = Property::SPEC;
-const LIVENESS: Property = Property::L12;
+use crate::judge::{Property, PropertyDef};
 
 /// Retired properties, each with the property that covers it. Their IDs stay reserved.
 pub(crate) const RETIRED: [(&str, &str); 23] = [
@@ -71,69 +69,5 @@ impl From<Property> for PropertyDef {
             needs: property.requirements(),
             topics: property.topics(),
         }
-    }
-}
-
-impl Finding {
-    /// `Violation` has no field for a property without a variant, so its ID and title prefix the text.
-    pub(crate) fn to_violation(&self, at: Duration) -> Violation {
-        let Self { ref id, ref title, is_liveness, ref message, member, lease, .. } = *self;
-        let (property, what) = match Property::of_id(id) {
-            Some(released) => (released, message.clone()),
-            None => {
-                (if is_liveness { LIVENESS } else { SAFETY }, format!("[{id} {title}] {message}"))
-            }
-        };
-        Violation { property, what, at, member, lease, lessee: None }
-    }
-}
-
-impl Violation {
-    /// The identifier of the violated property, such as `S9b` or that of a custom checker.
-    #[must_use]
-    pub fn id(&self) -> &str {
-        self.open_parts().map_or(self.property.id(), |(id, ..)| id)
-    }
-
-    /// The name of the violated property, such as "request timeout".
-    #[must_use]
-    pub fn title(&self) -> &str {
-        self.open_parts().map_or(self.property.title(), |(_, title, _)| title)
-    }
-
-    /// What was expected and what happened.
-    #[must_use]
-    pub fn message(&self) -> &str {
-        self.open_parts().map_or(&self.what, |(.., message)| message)
-    }
-
-    /// Splits a deviation from the specification into its message, without the rule, and the violated clause.
-    pub(crate) fn deviation_parts(&self) -> Option<(&str, Clause)> {
-        let (message, rule) = self.what.rsplit_once("; rule: ").filter(|_| self.id() == "SPEC")?;
-        Some((message, Clause::ALL.into_iter().find(|clause| clause.says() == rule)?))
-    }
-
-    fn open_parts(&self) -> Option<(&str, &str, &str)> {
-        let (id, rest) = self.what.strip_prefix('[')?.split_once(' ')?;
-        let (title, message) = rest.split_once("] ")?;
-        matches!(self.property, SAFETY | LIVENESS).then_some((id, title, message))
-    }
-}
-
-/// A `Line` has no field for its subjects, so this reads its text. The simulator uses the line's tag.
-impl Line {
-    /// Whether the line names this lease.
-    #[must_use]
-    pub fn names(&self, lease: LeaseId) -> bool {
-        let ends = |rest: &str| !rest.starts_with(|c: char| c.is_ascii_digit());
-        let named = format!("lease {lease}");
-        let bare = lease.to_string();
-        let words = self.words.as_str();
-        let is_named = words.match_indices(&named).any(|(at, _)| ends(&words[at + named.len()..]));
-        let is_listed = || {
-            let listed = words.strip_prefix("expired: ").unwrap_or_default();
-            listed.split([',', ' ']).any(|word| word == bare)
-        };
-        is_named || is_listed()
     }
 }

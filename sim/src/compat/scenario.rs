@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use lessor::{MemberId, Request};
 
+use crate::generate::{for_cluster, for_standalone};
 use crate::scenario::deployment::{Keys, Settings};
 use crate::scenario::operation::{Fields, Operation};
 use crate::scenario::{
@@ -125,12 +126,6 @@ impl Scenario {
         Self::from(&Script::from(&self).on_log(name))
     }
 
-    /// Returns the scenario with another seed, but the same `[deployment]`.
-    #[cfg(not(lessor_sim_no_cli))]
-    pub(crate) fn with_seed(&self, seed: u64) -> Self {
-        Self::from(&Script { seed, ..self.into() })
-    }
-
     /// Serialises the scenario as TOML, omitting default settings.
     ///
     /// The result parses to an equal scenario, unless this one contains what a file cannot express:
@@ -139,6 +134,18 @@ impl Scenario {
     pub fn to_toml(&self) -> String {
         Script::from(self).to_toml()
     }
+}
+
+/// Generates a seed's scenario, named `seed-` and the number.
+#[must_use]
+pub fn generate(seed: u64) -> Scenario {
+    Scenario::from(&for_cluster(seed))
+}
+
+/// As [`generate`], for a standalone member on its production log.
+#[must_use]
+pub fn generate_alone(seed: u64) -> Scenario {
+    Scenario::from(&for_standalone(seed))
 }
 
 impl Step {
@@ -230,7 +237,7 @@ impl From<&Scenario> for Script {
 pub(crate) const TUNE: &str = "tune";
 
 impl Script {
-    pub(crate) fn has_implied_settings(&self) -> bool {
+    pub(super) fn has_implied_settings(&self) -> bool {
         self.deployment.keys(self) == Settings::of_seed(self.seed).keys(self)
     }
 

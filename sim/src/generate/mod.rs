@@ -16,8 +16,9 @@ pub(crate) use self::recipes::{draw_recipes, recipe_steps};
 pub(crate) use self::staged::place;
 use self::stress::add_stress;
 use self::subjects::Subject;
-pub(crate) use self::swarm::{for_cluster, generate_sparse};
-use crate::scenario::{Instruction, PartName, Scenario, Script, ScriptStep};
+pub(crate) use self::swarm::{for_cluster, for_standalone, generate_sparse};
+pub use crate::compat::scenario::{generate, generate_alone};
+use crate::scenario::{Instruction, PartName, Script, ScriptStep};
 
 mod application;
 mod clients;
@@ -99,7 +100,7 @@ impl Selection {
     fn swarm(&self, seed: u64) -> Script {
         let is_local = self.log.as_ref() == Some(&PartName::LOCAL);
         let is_alone = is_local || !self.replicates;
-        let mut scenario = if is_alone { swarm::for_standalone(seed) } else { for_cluster(seed) };
+        let mut scenario = if is_alone { for_standalone(seed) } else { for_cluster(seed) };
         scenario.store = self.store.clone().unwrap_or(scenario.store);
         scenario.host = self.host.clone().unwrap_or(scenario.host);
         if scenario.host != PartName::DRIVER && scenario.store == PartName::REDB_KEYS {
@@ -120,18 +121,6 @@ impl Selection {
         clients::add_recipes(&mut scenario, &self.clients);
         scenario
     }
-}
-
-/// Generates a seed's scenario, named `seed-` and the number.
-#[must_use]
-pub fn generate(seed: u64) -> Scenario {
-    Scenario::from(&for_cluster(seed))
-}
-
-/// As [`generate`], for a standalone member on its production log.
-#[must_use]
-pub fn generate_alone(seed: u64) -> Scenario {
-    Scenario::from(&swarm::for_standalone(seed))
 }
 
 fn step(at: Duration, action: Instruction) -> ScriptStep {

@@ -15,7 +15,7 @@ use crate::record::events::Detail;
 use crate::record::evidence::Evidence;
 use crate::record::report::Report;
 use crate::record::trace::Focus;
-use crate::scenario::{Scenario, Script};
+use crate::scenario::Script;
 pub use crate::world::{Fork, Recording};
 use crate::world::{Recorded, World};
 
@@ -85,80 +85,48 @@ pub struct Options {
     pub give_up: Option<Arc<AtomicBool>>,
 }
 
+/// What a replay is for. All jobs give the same hash and verdict, unless their options change the run.
+#[derive(Clone, Copy)]
+pub(crate) enum Job<'a> {
+    /// Renders the default trace.
+    Plain,
+    /// Renders the trace that the options select.
+    Trace(&'a Options),
+    /// Skips the text of the frequent lines.
+    Verdict(&'a Options),
+    /// Traces every event of the lease or member at which an earlier replay has failed.
+    Focus(&'a Report),
+    /// Records the event log, and the lines that the evidence of an earlier replay's failure needs.
+    Explain(&'a Report),
+    /// Calls the debugger's breakpoint at this step.
+    Break(&'a Options, u64),
+}
+
 impl Testbed {
-    /// Replays a scenario from its seed, on a new thread.
-    ///
-    /// A panic ends the run and is part of the report, instead of being printed.
+    /// Replays a scenario for a job.
     ///
     /// # Panics
     ///
-    /// If the scenario names a part that this testbed does not have. [`validate`](Self::validate) checks for that.
-    #[must_use]
-    pub fn replay(&self, scenario: &Scenario) -> Report {
-        self.replay_with(scenario, &Options::default())
-    }
-
-    /// Replays a scenario. If it fails, replays it again with a full trace of the lease or member concerned.
-    ///
-    /// # Panics
-    ///
-    /// As [`replay`](Self::replay).
-    #[must_use]
-    pub fn replay_closely(&self, scenario: &Scenario) -> Report {
-        let report = self.replay(scenario);
-        let focus = report.focus();
-        if focus.is_empty() {
-            return report;
-        }
-        self.replay_with(scenario, &Options { focus, ..Options::default() })
-    }
-
-    /// Replays a scenario again, and returns its event log (docs/reference/events.md). `first` is the report of the first replay,
-    /// and selects the events that are logged in detail.
-    ///
-    /// # Panics
-    ///
-    /// As [`replay`](Self::replay).
-    #[must_use]
-    pub fn events(&self, scenario: &Scenario, first: &Report) -> String {
-        self.explain(scenario, first).events.expect("they were asked for")
-    }
-
-    /// Replays a scenario again, with its event log and the lines that the evidence of its failure needs.
-    pub(crate) fn explain(&self, scenario: &Scenario, first: &Report) -> Report {
-        let events = Some(Detail::of(first, &scenario.herds));
-        self.replay_with(scenario, &Options { events, ..Options::default() })
-    }
-
-    /// As [`replay`](Self::replay), with options.
-    ///
-    /// # Panics
-    ///
-    /// As [`replay`](Self::replay).
-    #[must_use]
-    pub fn replay_with(&self, scenario: &Scenario, options: &Options) -> Report {
-        self.replay_script(&scenario.into(), options)
-    }
-
-    pub(crate) fn replay_script(&self, scenario: &Script, options: &Options) -> Report {
-        self.run(World::new(scenario), scenario, options)
-    }
-
-    /// Replays a scenario, and calls the debugger's breakpoint at this step.
-    pub(crate) fn replay_to_step(&self, scenario: &Script, options: &Options, step: u64) -> Report {
+    /// If the scenario is invalid on this testbed, or the run is aborted.
+    pub(crate) fn run(&self, scenario: &Script, job: Job<'_>) -> Report {
         let mut world = World::new(scenario);
-        world.break_at(step);
-        self.run(world, scenario, options)
-    }
-
-    /// Replays a scenario to the same verdict and hash, without rendering the frequent lines of the trace.
-    pub(crate) fn replay_for_verdict(&self, scenario: &Script, options: &Options) -> Report {
-        let mut world = World::new(scenario);
-        world.hash_only();
-        self.run(world, scenario, options)
-    }
-
-    fn run(&self, world: World, scenario: &Script, options: &Options) -> Report {
+        let options = match job {
+            Job::Plain => &Options::default(),
+            Job::Trace(options) => options,
+            Job::Verdict(options) => {
+                world.hash_only();
+                options
+            }
+            Job::Focus(first) if first.focus().is_empty() => return first.clone(),
+            Job::Focus(first) => &Options { focus: first.focus(), ..Options::default() },
+            Job::Explain(first) => {
+                &Options { events: Some(Detail::of(first, &scenario.herds)), ..Options::default() }
+            }
+            Job::Break(options, step) => {
+                world.break_at(step);
+                options
+            }
+        };
         self.try_run(world, scenario, options).unwrap_or_else(|text| panic!("{text}"))
     }
 
@@ -173,7 +141,7 @@ impl Testbed {
         if let Err(unknown) = self.validate_script(scenario) {
             panic!("{unknown}");
         }
-        world.set_checkers(self.checkers());
+        world.set_checkers(&self.checkers);
         if !self.guarantees(&scenario.host).durability {
             world.set_volatile();
         }
@@ -266,7 +234,7 @@ impl Testbed {
                 );
                 return Err(abort_text(&watched_world, watched.client(), &what));
             };
-            on_hang(&scenario.into(), at);
+            on_hang(scenario, at);
         }
         let report = thread.join().expect("every panic inside was caught");
         watched.aborted.get().cloned().map_or(Ok(report), Err)

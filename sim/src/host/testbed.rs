@@ -21,8 +21,8 @@ use crate::env::disk::Mount;
 use crate::env::journal::JournalBackend;
 use crate::fault::{self, Injector};
 use crate::generate::Selection;
-use crate::judge::{Checker, Registry, registry};
-use crate::scenario::{PartName, Scenario, Script};
+use crate::judge::{Registry, registry};
+use crate::scenario::{PartName, Script};
 
 /// Runs a member on a simulated machine.
 ///
@@ -71,7 +71,7 @@ pub struct Testbed {
     pub(crate) faults: fault::Registry,
     command: Option<String>,
     arguments: Vec<String>,
-    checkers: Registry,
+    pub(crate) checkers: Registry,
     pub(super) application: Arc<dyn AnyApplication>,
     /// Whether the clients start with the run. If false, the `recipes` step starts them.
     pub(super) starts_clients: bool,
@@ -81,7 +81,7 @@ pub struct Testbed {
     pub(crate) on_hang: Option<Arc<OnHang>>,
 }
 
-type OnHang = dyn Fn(&Scenario, std::time::Duration) + Send + Sync;
+type OnHang = dyn Fn(&Script, std::time::Duration) + Send + Sync;
 
 /// Opens a store on a disk.
 pub(super) type Opener =
@@ -212,18 +212,6 @@ impl Testbed {
         self
     }
 
-    /// As [`check`](Self::check), with the line and the reason of an invalid `inject` step.
-    ///
-    /// # Errors
-    ///
-    /// A message that names the unknown part or the invalid step.
-    pub fn validate(
-        &self,
-        scenario: &Scenario,
-    ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
-        self.validate_script(&scenario.into())
-    }
-
     pub(crate) fn validate_script(&self, scenario: &Script) -> Result<(), HostError> {
         self.faults.validate(scenario)?;
         self.check_parts(scenario)?;
@@ -304,22 +292,6 @@ impl Testbed {
         Self { has_tokio: true, ..self }
     }
 
-    /// Adds a checker, which `new` builds for each run of a scenario. It runs after the built-in ones.
-    ///
-    /// # Panics
-    ///
-    /// If its property's ID is in use, or the ID or title is
-    /// [invalid](crate::judge::PropertyDef::safety).
-    #[must_use]
-    pub fn with_checker<C: Checker>(
-        self,
-        new: impl Fn(&Scenario) -> C + Send + Sync + 'static,
-    ) -> Self {
-        let mut checkers = self.checkers.with(move |script| new(&script.into()));
-        checkers.has_custom = true;
-        Self { checkers, ..self }
-    }
-
     pub(crate) fn with_application(mut self, application: Arc<dyn AnyApplication>) -> Self {
         if let Some(prepare) = application.prepare_store() {
             self.add_store(PartName::APPLICATION.as_str(), move |disk, host| {
@@ -327,10 +299,6 @@ impl Testbed {
             });
         }
         Self { application, starts_clients: true, ..self }
-    }
-
-    pub(crate) fn checkers(&self) -> &Registry {
-        &self.checkers
     }
 
     /// Selects a registered log for generated scenarios, instead of the one added last.
@@ -369,12 +337,6 @@ impl Testbed {
         self.command.as_deref()
     }
 
-    /// Generates a seed's scenario, on the parts that were added last.
-    #[must_use]
-    pub fn scenario(&self, seed: u64) -> Scenario {
-        Scenario::from(&self.script(seed))
-    }
-
     pub(crate) fn script(&self, seed: u64) -> Script {
         let selection = Selection {
             store: self.store.clone(),
@@ -388,16 +350,7 @@ impl Testbed {
         scenario
     }
 
-    /// Checks that the testbed has all parts that a scenario names.
-    ///
-    /// # Errors
-    ///
-    /// The first part that is missing.
-    pub fn check(&self, scenario: &Scenario) -> Result<(), UnknownPart> {
-        self.check_parts(&scenario.into())
-    }
-
-    fn check_parts(&self, scenario: &Script) -> Result<(), UnknownPart> {
+    pub(crate) fn check_parts(&self, scenario: &Script) -> Result<(), UnknownPart> {
         let wanted = [
             ("store", &scenario.store, names(&self.stores)),
             ("host", &scenario.host, names(&self.hosts)),

@@ -13,12 +13,12 @@ mod finding;
 pub(crate) mod health;
 pub(crate) mod history;
 mod invariant;
+mod judgements;
 #[cfg_attr(not(feature = "document-internals"), doc(hidden))]
 pub mod oracle;
 mod property;
 mod situation;
 mod subject;
-mod violation;
 pub(crate) mod waiting;
 
 pub use self::checker::{Check, Checker, PropertyDef};
@@ -27,16 +27,17 @@ pub(crate) use self::checkers::Registry;
 pub use self::cluster_event::{AdminCall, ClusterEvent, Health, RecipeEvent};
 pub use self::event::{Asker, Disturbance, Event, Exchange, GuardNews, Kind, OverBy};
 pub use self::fact::{End, Fact, Scene, Unanswered};
-pub(crate) use self::finding::Finding;
+pub(crate) use self::finding::{Finding, Reported};
 pub(crate) use self::invariant::{
     FactCheck, HISTORY_PROPERTIES, entry_bytes, fact_checks, message_bytes, obligation, registry,
 };
+pub use self::judgements::Judgements;
 pub use self::property::Property;
 pub(crate) use self::property::known_bugs;
 pub use self::situation::{Doing, Role, Situation};
 #[doc(hidden)]
 pub use self::subject::KeyRange;
 pub(crate) use self::subject::{Subject, Topic};
-pub use self::violation::{Broken, Judgements, Violation};
 #[cfg_attr(not(feature = "document-internals"), doc(hidden))]
 pub use crate::compat::invariant::{Invariant, all};
+pub use crate::compat::violation::{Broken, Violation};

@@ -10,13 +10,14 @@ use lessor::{
 };
 use lessor_raft::Remedy;
 
+use crate::compat::violation::LentViolations;
 use crate::env::raft::Note;
 use crate::judge::checkers::{Checkers, Input, Registry};
 use crate::judge::history::History;
 use crate::judge::invariant::{Exit, SPURIOUS_EXIT, check_barrier, unrecoverable};
 use crate::judge::{
     ClusterEvent, End, Event, Fact, Finding, GuardNews, Judgements, Kind, Property, PropertyDef,
-    Scene, Unanswered, Violation,
+    Reported, Scene, Unanswered,
 };
 use crate::model::{State, text};
 use crate::scenario::{Clocks, Configs, Fault, Script};
@@ -50,9 +51,8 @@ pub struct Oracle {
     healed: Option<Duration>,
     checkers: Checkers,
     checks: Judgements,
-    /// The failed checks, and the released form of each.
-    findings: Vec<Finding>,
-    violations: Vec<Violation>,
+    findings: Vec<Reported>,
+    pub(crate) lent: LentViolations,
     history: History,
     /// The committed entries.
     log: Vec<Entry>,
@@ -103,7 +103,7 @@ impl Oracle {
             checkers: Checkers::new(super::fact_checks()),
             checks: Judgements::default(),
             findings: Vec::new(),
-            violations: Vec::new(),
+            lent: LentViolations::default(),
             history: History::new(clocks),
             log: Vec::new(),
             committed_at: Vec::new(),
@@ -209,7 +209,7 @@ impl Oracle {
                 let exit =
                     Exit { error, failures: *met, is_corrupt: *rotten, uses_store, is_starting };
                 // The check of the error's remedy may already have reported it.
-                if let (Err(finding), []) = (exit.check(), &self.violations[..]) {
+                if let (Err(finding), []) = (exit.check(), &self.findings[..]) {
                     self.report_violation(now, member, finding);
                 }
             }
@@ -578,8 +578,8 @@ impl Oracle {
     fn report_violation(&mut self, now: Duration, member: MemberId, mut finding: Finding) {
         self.checks.count_violation(&finding.id);
         finding.member = finding.member.or((member != NO_MEMBER).then_some(member));
-        self.violations.push(finding.to_violation(now));
-        self.findings.push(finding);
+        self.findings.push(finding.at(now));
+        self.lent = LentViolations::default();
     }
 
     fn model(&mut self, member: MemberId) -> &mut MemberModel {

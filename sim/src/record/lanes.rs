@@ -113,10 +113,9 @@ impl<'e> Drawing<'e> {
 
     /// Draws the events of the log and the network.
     fn log(&mut self) {
-        let label = |event: &'e Value| {
-            let words = event["w"].as_str().or(event["what"].as_str()).unwrap_or_default();
-            let words = words.split(", barrier").next().unwrap_or_default();
-            words.replace("member ", "").replace(" is elected for term ", " elected, term ")
+        let label = |event: &'e Value| match word(event, "what") {
+            "elected" => format!("{} elected, term {}", event["m"], event["term"]),
+            what => event["w"].as_str().unwrap_or(what).to_owned(),
         };
         let happened = self.events.iter().filter(|event| event["k"] == "log");
         self.labels("log", happened.map(|event| (time(event), label(event))).collect());

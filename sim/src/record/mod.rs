@@ -18,6 +18,7 @@ pub mod reach;
 #[cfg_attr(not(feature = "document-internals"), doc(hidden))]
 pub mod recorder;
 pub mod report;
+pub(crate) mod retries;
 pub(crate) mod source_path;
 pub(crate) mod tag;
 pub mod trace;

@@ -6,14 +6,12 @@ use std::time::Duration;
 
 use lessor::LeaseId;
 
-use crate::judge::{Judgements, Property, Violation};
+use crate::judge::{Judgements, Property, Reported, Violation};
 use crate::record::basis::Basis;
 use crate::record::coverage::MARKS;
-use crate::record::events;
-use crate::record::evidence::Evidence;
 use crate::record::reach::Reach;
 use crate::record::source_path::portable;
-use crate::record::trace::{Focus, Line, Trace, with_short_words};
+use crate::record::trace::{Focus, Trace, with_short_words};
 
 /// The result of one replay: violations, statistics and the trace.
 #[derive(Clone, Debug)]
@@ -238,43 +236,22 @@ impl Report {
         Focus { leases, members, ..Focus::default() }
     }
 
-    /// The last trace lines before the first violation or unmet expectation that are relevant to
-    /// it: those that name the same lease, and the events of members, links and the log.
-    #[must_use]
-    pub fn relevant(&self, most: usize) -> Vec<&Line> {
-        last(Evidence::of(self).lines().collect(), most)
-    }
-
-    /// The trace lines that `events` lists as the causes of the first failure. Falls back to the
-    /// [relevant](Self::relevant) lines if the events name no causes.
-    #[must_use]
-    pub fn causes(&self, events: &str, most: usize) -> Vec<&Line> {
-        let causes = events::causes(events);
-        let is_cause = |line: &&Line| causes.contains(&(line.at, line.words.clone()));
-        let lines = Vec::from_iter(self.trace.lines().iter().filter(is_cause));
-        if lines.is_empty() { self.relevant(most) } else { last(lines, most) }
-    }
-
     /// One sentence for each failure.
     pub fn findings(&self) -> impl Iterator<Item = String> {
         // A panic of the code under test is already among the violations.
         let is_unlisted = |panic: &&Panic| panic.is_of_testbed() || self.is_only_panic();
         let panic = self.panic.iter().filter(is_unlisted).map(Panic::to_string);
-        let violations = self.violations.iter().map(ToString::to_string);
-        let came_first = |deviation: &&Violation| {
+        let violations = self.violated().map(|violation| violation.to_string());
+        let came_first = |deviation: &Reported| {
             self.violations.first().is_none_or(|violation| deviation.at < violation.at)
         };
-        let first = self.deviation.iter().filter(came_first);
+        let first = self.deviated().filter(came_first);
         let first = first.map(|deviation| format!("first deviation: {deviation}"));
         let unmet = self.unmet.iter().map(|unmet| unmet.words.clone());
         let without_effect = self.without_effect.iter().filter(|_| !self.may_miss).cloned();
         let all = panic.chain(violations).chain(first).chain(unmet).chain(without_effect);
         all.map(|sentence| with_short_words(&sentence))
     }
-}
-
-fn last(mut lines: Vec<&Line>, most: usize) -> Vec<&Line> {
-    lines.split_off(lines.len().saturating_sub(most))
 }
 
 /// The property whose check count shows that liveness was checked. It is counted once in each such run, on any host.

@@ -23,6 +23,10 @@ pub(crate) struct Tag {
     /// The application's or built-in client whose line it is.
     pub(crate) client: Option<String>,
     pub(crate) call: Option<CallTag>,
+    /// Whether the line ends a call that no member has served, so that its client may retry it.
+    pub(crate) is_retryable: bool,
+    /// The behaviour of etcd that a server has imitated.
+    pub(crate) imitation: Option<Box<str>>,
 }
 
 /// The call of a step or a client group that a line begins or ends.
@@ -49,7 +53,14 @@ impl From<Topic> for Tag {
 #[expect(clippy::wildcard_enum_match_arm, reason = "each function singles out a few events")]
 impl Tag {
     pub(crate) fn new(topic: Topic, subjects: impl IntoIterator<Item = Subject>) -> Self {
-        Self { topic, subjects: subjects.into_iter().collect(), client: None, call: None }
+        Self {
+            topic,
+            subjects: subjects.into_iter().collect(),
+            client: None,
+            call: None,
+            is_retryable: false,
+            imitation: None,
+        }
     }
 
     /// The tag of a line that has none but its kind.
@@ -83,9 +94,11 @@ impl Tag {
             Kind::Asked { call, request, .. } => Self::of_call(call, request, CallStage::Sent),
             Kind::Answered { call, request, answer, .. } => Self::of_answer(call, request, answer),
             Kind::LostOnTheWay { call, request, .. } | Kind::GaveUp { call, request, .. } => {
-                Self::of_call(call, request, CallStage::Failed)
+                Self { is_retryable: true, ..Self::of_call(call, request, CallStage::Failed) }
             }
-            Kind::NobodyToAsk { request, .. } => Self::of_request(Topic::Error, request),
+            Kind::NobodyToAsk { request, .. } => {
+                Self { is_retryable: true, ..Self::of_request(Topic::Error, request) }
+            }
             Kind::Guard { lease, news: GuardNews::Lives { call }, .. } => {
                 Self::of_call(call, &Request::Renew { id: lease }, CallStage::Succeeded)
             }
@@ -220,6 +233,12 @@ impl Tag {
         };
         let tag = Self::of_call(id, request, stage);
         let granted = text::lease_of_answer(answer).map(Subject::Lease);
-        Self { subjects: tag.subjects.iter().cloned().chain(granted).collect(), ..tag }
+        let is_retryable =
+            matches!(answer, Err(RequestError::NotPrimary { .. } | RequestError::Unknown));
+        Self {
+            is_retryable,
+            subjects: tag.subjects.iter().cloned().chain(granted).collect(),
+            ..tag
+        }
     }
 }

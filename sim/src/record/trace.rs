@@ -14,6 +14,7 @@ use twox_hash::xxhash3_128::Hasher;
 use super::breakpoint::{Position, StepCounter};
 use super::evidence::{Context, Failure};
 use super::tag::Tag;
+pub use crate::compat::record::folded;
 use crate::model::text::moment;
 
 /// The events of a run.
@@ -151,7 +152,7 @@ impl Trace {
         self.lines.iter().zip(&self.annotations)
     }
 
-    pub(super) fn context(&self) -> &Context {
+    pub(crate) fn context(&self) -> &Context {
         &self.context
     }
 
@@ -292,13 +293,6 @@ impl fmt::Display for Trace {
     }
 }
 
-/// Formats lines for display. Consecutive repeats become one line with a count, and so do a request's attempts that
-/// fail in the same way, even with other lines between them.
-#[must_use]
-pub fn folded(lines: &[&Line]) -> Vec<String> {
-    runs(lines).iter().map(ToString::to_string).collect()
-}
-
 /// A line and its repeats.
 pub(super) struct Run<'a> {
     pub(super) line: &'a Line,
@@ -325,43 +319,6 @@ impl fmt::Display for Run<'_> {
         write!(f, "{}{}", excerpt(&self.line.to_string()), self.suffix())
     }
 }
-
-fn runs<'a>(lines: &[&'a Line]) -> Vec<Run<'a>> {
-    type ByRequest<'a> = BTreeMap<&'a str, Vec<usize>>;
-    let mut runs = Vec::<Run<'a>>::new();
-    // For each request, track the positions of its pending attempts, and of its failures since the last result.
-    let (mut pending, mut failures) = <(ByRequest<'a>, ByRequest<'a>)>::default();
-    for &line in lines {
-        let (request, outcome) = line.words.rsplit_once(": ").unwrap_or_default();
-        let attempt = pending.get_mut(request).and_then(Vec::pop);
-        let mut earlier = runs.len().checked_sub(1).filter(|last| runs[*last].line.repeats(line));
-        if RETRIED.iter().any(|error| outcome.starts_with(error)) {
-            let failures = failures.entry(request).or_default();
-            failures.retain(|run| line.at <= runs[*run].last + LONGEST_BACKOFF);
-            earlier = failures.iter().copied().find(|run| runs[*run].line.repeats(line));
-            match (earlier, attempt) {
-                (None, _) => failures.push(runs.len()),
-                (Some(_), Some(attempt)) => runs[attempt].count -= 1,
-                (Some(_), None) => {}
-            }
-        } else {
-            failures.remove(request);
-            earlier = earlier.filter(|run| runs[*run].count > 0);
-            pending.entry(line.words.as_str()).or_default().push(earlier.unwrap_or(runs.len()));
-        }
-        match earlier.map(|run| &mut runs[run]) {
-            Some(run) => (run.count, run.last) = (run.count + 1, line.at),
-            None => runs.push(Run { line, count: 1, last: line.at }),
-        }
-    }
-    runs.retain(|run| run.count > 0);
-    runs
-}
-
-/// The outcomes after which a client retries.
-const RETRIED: [&str; 6] =
-    ["not primary", "unknown", "no member", "timed out", "request lost", "response lost"];
-const LONGEST_BACKOFF: Duration = Duration::from_secs(3);
 
 /// Truncates long words, such as keys, so that what follows them fits into a line.
 pub(super) fn with_short_words(sentence: &str) -> String {

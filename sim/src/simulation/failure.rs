@@ -5,7 +5,6 @@ use std::fmt::{self, Write as _};
 use std::path::{Path, PathBuf};
 
 use super::job::Outcome;
-use crate::judge::Topic;
 use crate::record::evidence::Evidence;
 use crate::record::report::{Panic, Report};
 
@@ -92,16 +91,12 @@ impl Failure {
     }
 }
 
-/// Describes what went wrong, followed by the trace lines that led to it.
-pub(super) fn describe(report: &Report) -> String {
-    let mut text = report.findings().collect::<Vec<_>>().join("\n");
+/// Describes the circumstances of a failure, followed by the trace lines that led to it.
+pub(super) fn details(report: &Report) -> String {
+    let mut text = String::new();
     let locks =
         report.trace.lines().iter().filter(|line| line.kind == "locks").map(|line| &*line.words);
-    let imitations =
-        report.trace.annotated().filter(|(_, note)| note.tag.topic == Topic::Imitation);
-    let deviations = imitations.filter_map(|(line, note)| {
-        line.words.strip_prefix(note.tag.client.as_ref()?)?.strip_prefix(": ")
-    });
+    let deviations = report.trace.annotated().filter_map(|(_, note)| note.tag.imitation.as_deref());
     let remedy = report.panic.as_ref().and_then(remedy);
     for line in locks.chain(BTreeSet::from_iter(deviations)).chain(remedy) {
         let _ = write!(text, "\n{line}");

@@ -8,7 +8,7 @@ use std::time::Duration;
 use lessor::{LeaseId, MemberId};
 use serde::{Deserialize, Serialize};
 
-use super::failure::describe;
+use super::failure::details;
 use crate::campaign::fingerprint;
 use crate::generate::Survey;
 use crate::host::{Options, Testbed};
@@ -84,7 +84,9 @@ impl Outcome {
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Explanation {
-    pub(super) text: String,
+    pub(super) findings: Vec<String>,
+    /// The text that follows the findings.
+    pub(super) details: String,
     pub(super) evidence: String,
     pub(super) invariant: Option<String>,
     pub(super) timeline: String,
@@ -159,7 +161,7 @@ impl Executor {
             checks,
             summary: summary.lock().unwrap_or_else(PoisonError::into_inner).clone(),
             is_stuck: report.verdict() == Verdict::Liveness
-                && report.violations.iter().all(|it| it.id().starts_with('A')),
+                && report.violated().all(|it| it.finding.is_of_application),
             survey: survey.map(|it| it.lock().unwrap_or_else(PoisonError::into_inner).clone()),
             explanation: matches!(job, Job::Explain(_)).then(|| explain(&report)),
             located: breakpoint.map(|at| at.locate(&report)),
@@ -171,9 +173,10 @@ impl Executor {
 
 fn explain(report: &Report) -> Explanation {
     Explanation {
-        text: describe(report),
+        findings: report.findings().collect(),
+        details: details(report),
         evidence: Evidence::of(report).to_text(""),
-        invariant: report.violations.first().map(|violation| violation.title().to_owned()),
+        invariant: report.violated().next().map(|it| it.finding.title.into()),
         timeline: timeline(report, &[]),
     }
 }

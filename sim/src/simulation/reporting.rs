@@ -101,7 +101,7 @@ impl Runner {
             "Shrunk from seed {}. Commit this file: its test replays it first.",
             original.seed
         );
-        let mut saved = Script { story, ..Script::from(&shrunk.scenario) };
+        let mut saved = Script { story, ..shrunk.scenario };
         if let Ok(again) = self.execute(&saved, &CHECK, None) {
             again.idle_faults.add_to(&mut saved.story);
         }
@@ -130,12 +130,13 @@ impl Runner {
         file: Result<PathBuf, String>,
         warning: Option<&Warning>,
     ) -> Result<Failure, Failure> {
-        let Explanation { mut text, mut invariant, timeline, .. } =
+        let Explanation { findings, details, mut invariant, timeline, .. } =
             self.explanation(scenario, outcome)?;
+        let mut text = findings.join("\n") + &details;
         if let Some(warning) = warning {
             text.insert_str(0, &warning.to_string());
             invariant = Some(warning.kind.clone());
-        } else if text.starts_with('\n') {
+        } else if findings.is_empty() {
             // The replay for the timeline did not fail, which can happen if the program hashes addresses.
             text.insert_str(0, &outcome.finding);
         }

@@ -300,7 +300,7 @@ impl World {
 
     /// Whether the run is over or has a violation. Checks after a violation would prove nothing.
     pub(crate) fn has_ended(&self) -> bool {
-        self.run.phase() == Phase::Over || !self.observers.oracle().violations().is_empty()
+        self.run.phase() == Phase::Over || !self.observers.oracle().findings().is_empty()
     }
 
     /// Whether the ending has not begun.

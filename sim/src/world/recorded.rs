@@ -153,7 +153,7 @@ impl Recorded {
             let Ok(mut reader) = Reader::new(bytes) else { continue };
             for record in reader.by_ref() {
                 self.record(record);
-                if !self.observers.oracle().violations().is_empty() {
+                if !self.observers.oracle().findings().is_empty() {
                     return self.observers.recorder_mut().finish(self.now);
                 }
             }
@@ -176,7 +176,7 @@ impl Recorded {
     }
 
     pub(crate) fn report(&mut self) -> Report {
-        let mut report = self.observers.report(&self.scenario, self.now);
+        let mut report = self.observers.report(&self.scenario, self.now, |_| None);
         let unchecked = report.judged.iter().filter(|(_, count)| *count == 0);
         report.hidden = unchecked.map(|(property, _)| property.id()).collect();
         report.seed = 0;

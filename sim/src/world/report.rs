@@ -17,22 +17,19 @@ use crate::scenario::{FaultKind, Need};
 
 impl World {
     pub(crate) fn report(&self) -> Report {
-        let violations = self.observers.oracle().violations();
+        let violations = self.observers.oracle().findings();
         let first = violations.iter().map(|violation| violation.at).min();
         let virtual_time = first.or(self.run.ended_at()).unwrap_or(self.scenario.duration);
         let mut report = Report {
             stopped_at: self.run.until().filter(|_| violations.is_empty()),
             without_effect: self.faults.without_effect().to_vec(),
             faults: self.faults.counts().clone(),
-            ..self.observers.report(&self.scenario, virtual_time)
+            ..self.observers.report(&self.scenario, virtual_time, |lease| self.client_of(lease))
         };
         if let Some(count) = report.faults.get_mut(<&str>::from(DisruptionKind::Client)) {
             count.effective = count.effective.saturating_sub(self.clients.unfired_faults());
         }
         report.hidden = self.hidden(&report);
-        for violation in report.violations.iter_mut().chain(&mut report.deviation) {
-            violation.lessee = violation.lease.and_then(|lease| self.client_of(lease));
-        }
         report
     }
 
@@ -52,7 +49,9 @@ impl World {
             .chain(self.observers.oracle().inapplicable())
             .chain(REQUIREMENTS.iter().filter(|(_, needs)| !is_met(needs)).map(|(name, _)| *name))
             .filter(|name| HISTORY_PROPERTIES.iter().all(|property| property.id != *name))
-            .filter(|name| report.violations.iter().all(|violation| violation.id() != *name))
+            .filter(|name| {
+                self.observers.oracle().findings().iter().all(|it| *it.finding.id != **name)
+            })
             .collect()
     }
 

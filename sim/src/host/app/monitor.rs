@@ -159,12 +159,9 @@ impl Caller {
                 world.client_note_about(client, "call", &note.text, note.tag());
             }
             Observation::Deviation(text) => {
-                world.client_note_about(
-                    client,
-                    "call",
-                    &format!("as in etcd, {text}"),
-                    Topic::Imitation.into(),
-                );
+                let text = format!("as in etcd, {text}");
+                let tag = Tag { imitation: Some(text.as_str().into()), ..Topic::Imitation.into() };
+                world.client_note_about(client, "call", &text, tag);
             }
         });
     }

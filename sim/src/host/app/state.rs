@@ -188,6 +188,8 @@ impl<S: Debug> RunState<S> {
                         || format!("the invariant does not hold for {}", state()),
                         |note| shortened(&note.text, 2_000),
                     ),
+                    is_of_application: true,
+                    clause: None,
                     member: None,
                     lease: None,
                 };

@@ -12,11 +12,11 @@ use std::time::Duration;
 use lessor::{LeaseId, Request, Response, Ttl};
 
 use super::Finding;
+use super::Judgements;
 use super::checkers::Registry;
 use super::event::GuardNews;
 use super::fact::{Fact, Scene};
 use super::property::Property;
-use super::violation::Judgements;
 use crate::model::State;
 use crate::scenario::Script;
 

@@ -6,7 +6,7 @@ use lessor::{Config, Instant, MemberId, StateAt};
 use lessor_spec::{Deviation, Specification};
 
 use super::Oracle;
-use crate::judge::{Fact, Finding, Violation};
+use crate::judge::{Fact, Finding, Reported};
 
 /// The first deviation of a run, with its time and member.
 #[derive(Clone, Debug)]
@@ -46,19 +46,14 @@ impl Oracle {
     }
 
     /// The first deviation from the specification.
-    #[must_use]
-    pub fn deviation(&self) -> Option<Violation> {
-        self.deviation_finding().map(|(at, finding)| finding.to_violation(at))
-    }
-
-    pub(crate) fn deviation_finding(&self) -> Option<(Duration, Finding)> {
+    pub(crate) fn first_deviation(&self) -> Option<Reported> {
         let Deviated { at, member, deviation, .. } = self.deviated.as_ref()?;
-        Some((*at, Finding::from(deviation).of(*member)))
+        Some(Finding::from(deviation).of(*member).at(*at))
     }
 
     /// Ends the run: reports the deviation, unless another property failed.
     pub fn tell_deviation(&mut self) {
-        if self.violations.is_empty()
+        if self.findings.is_empty()
             && let Some(Deviated { at, member, clock, deviation }) = self.deviated.clone()
         {
             self.check_fact(at, member, clock, &Fact::Deviated(&deviation));

@@ -73,7 +73,7 @@ impl Oracle {
         self.check_fact(now, member, clock, &Fact::Opened { stored, difference, rotten });
         let applied = stored.applied;
         let digest = stored.digest;
-        let before = self.violations.len();
+        let before = self.findings.len();
         self.check_fact(now, member, clock, &Fact::Stands { applied, digest });
         self.describe_difference(before, member, &stored.snapshot);
     }
@@ -284,14 +284,14 @@ impl Oracle {
         self.model(id).metrics.is_partial = is_mid_command;
         let applied = member.applied();
         let digest = member.lessor().digest();
-        let before = self.violations.len();
+        let before = self.findings.len();
         if !is_mid_command {
             if self.model(id).specification.is_some() {
                 self.checks.add_one(Property::SPEC);
             }
             self.check_fact(now, id, clock, &Fact::Stands { applied, digest });
         }
-        if self.violations.len() > before {
+        if self.findings.len() > before {
             self.describe_difference(before, id, &member.lessor().snapshot());
         }
         self.check_timer(now, id, clock, member, quiet);
@@ -457,7 +457,7 @@ impl Oracle {
                     model.completed.truncate(RECENT_RESPONSES - 1);
                     model.completed.push_front((*ticket, request));
                 }
-                let before = self.violations.len();
+                let before = self.findings.len();
                 self.check_fact(now, member, clock, &told);
                 self.describe_request(before, member, *ticket);
             }

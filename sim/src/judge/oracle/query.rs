@@ -7,18 +7,12 @@ use std::time::Duration;
 use lessor::{Entry, Instant, LeaseId, LogIndex, MemberId, Request, Snapshot, Ticket};
 
 use super::Oracle;
-use crate::judge::{Finding, Judgements, Property, Subject, Violation};
+use crate::judge::{Judgements, Property, Reported, Subject};
 use crate::model::State;
 
 impl Oracle {
-    /// All violations, in order.
-    #[must_use]
-    pub fn violations(&self) -> &[Violation] {
-        &self.violations
-    }
-
-    /// The finding behind each of the [`violations`](Self::violations).
-    pub(crate) fn findings(&self) -> &[Finding] {
+    /// The failed checks, in order.
+    pub(crate) fn findings(&self) -> &[Reported] {
         &self.findings
     }
 
@@ -134,10 +128,9 @@ impl Oracle {
     pub(super) fn describe_request(&mut self, first: usize, member: MemberId, ticket: Ticket) {
         let known = self.members.get(&member).and_then(|model| model.completed_request(ticket));
         let Some(request) = known else { return };
-        for (finding, violation) in self.findings.iter_mut().zip(&mut self.violations).skip(first) {
+        for Reported { finding, .. } in &mut self.findings[first..] {
             let _ = write!(finding.message, "; the request was: {request}");
             finding.lease = finding.lease.or(request.lease());
-            *violation = finding.to_violation(violation.at);
         }
     }
 
@@ -149,8 +142,8 @@ impl Oracle {
         snapshot: &Snapshot,
     ) {
         let Some(model) = self.members.get(&member) else { return };
-        let recent = self.findings.iter_mut().zip(&mut self.violations).skip(first);
-        for (finding, violation) in recent.filter(|(finding, _)| finding.is_of(Property::S5)) {
+        let recent = self.findings[first..].iter_mut().map(|it| &mut it.finding);
+        for finding in recent.filter(|finding| finding.is_of(Property::S5)) {
             let message = &mut finding.message;
             let _ = match model.state.difference(snapshot) {
                 Some(difference) => {
@@ -160,7 +153,6 @@ impl Oracle {
                 }
                 None => write!(message, "; member {member}'s leases and items match the log"),
             };
-            *violation = finding.to_violation(violation.at);
         }
     }
 }

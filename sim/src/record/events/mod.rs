@@ -12,14 +12,14 @@ use self::form::{Body, Number};
 use self::leases::Deadlines;
 use crate::judge::oracle::Oracle;
 use crate::judge::waiting::Waiting;
-use crate::judge::{Event, Property, Subject, Topic};
+use crate::judge::{Event, Property, Reported, Subject, Topic};
 use crate::model::State;
 use crate::model::clock::Clock;
 use crate::record::evidence::Evidence;
 use crate::record::report::Report;
 use crate::record::tag::Tag;
 use crate::record::trace::{Focus, Line};
-use crate::scenario::{FaultKind, Herd, Scenario};
+use crate::scenario::{FaultKind, Herd, Script};
 
 mod disk;
 mod form;
@@ -212,8 +212,7 @@ pub struct Seen<'a> {
 
 impl EventLog {
     /// Creates a writer for one run of a scenario.
-    #[must_use]
-    pub fn new(scenario: &Scenario, detail: Detail) -> Self {
+    pub(crate) fn for_run(scenario: &Script, detail: Detail) -> Self {
         Self {
             schema: SCHEMA,
             detail,
@@ -266,9 +265,9 @@ impl EventLog {
         at.words.clear();
         let before = self.written;
         if self.deviated.is_none()
-            && let Some(deviation) = seen.oracle.deviation()
+            && let Some(Reported { finding: deviation, .. }) = seen.oracle.first_deviation()
         {
-            let what = &*deviation.what;
+            let what = &deviation.message_with_rule();
             let lease = deviation.lease.map(Number::from);
             at.member = deviation.member;
             self.deviated = Some(self.push(&mut at, Some(before), Body::Deviate { what, lease }));
@@ -309,7 +308,7 @@ impl EventLog {
 
     fn write_violations(&mut self, mut at: At, before: u64, oracle: &Oracle) {
         let of_event = at.member;
-        for finding in &oracle.findings()[self.reported..] {
+        for Reported { finding, .. } in &oracle.findings()[self.reported..] {
             // A deviation is reported only at the end of the run.
             let last = self.deviated.filter(|_| finding.is_of(Property::SPEC)).unwrap_or(before);
             at.member = finding.member.or(of_event);
@@ -318,7 +317,7 @@ impl EventLog {
             let body = Body::Judge {
                 property: &finding.id,
                 title: &finding.title,
-                what: &finding.message,
+                what: &finding.message_with_rule(),
                 lease: finding.lease.map(Number::from),
                 index,
                 call,
@@ -337,7 +336,7 @@ impl EventLog {
         let start: usize = self.lines.split_inclusive('\n').take(earlier).map(str::len).sum();
         let text = self.lines[start..].lines().next().expect("the line was written");
         let mut line: Value = serde_json::from_str(text).expect("the line is JSON");
-        let mut because = BTreeSet::from_iter(line["c"].as_u64());
+        let mut because = BTreeSet::from_iter(self.links_of(n).and_then(|links| links.cause));
         because.extend(Evidence::of(report).events().filter(|event| *event < n));
         let because = Vec::from_iter(because);
         if self.first_violation.is_some() {
@@ -356,8 +355,7 @@ impl EventLog {
     }
 
     /// Returns the text of the file.
-    #[must_use]
-    pub fn finish(mut self, scenario: &Scenario, report: &Report) -> String {
+    pub(crate) fn into_text(mut self, scenario: &Script, report: &Report) -> String {
         self.pass(report.virtual_time + Duration::from_secs(1));
         self.add_evidence(report);
         let hash = report.trace.hash();
@@ -507,25 +505,6 @@ impl EventLog {
         self.agreed.insert(entry.index.0, (n, effect));
     }
 }
-
-/// The time and trace text of the causes of the first failure.
-pub(super) fn causes(events: &str) -> BTreeSet<(Duration, String)> {
-    let of_line = |line: &str| serde_json::from_str::<Value>(line).ok();
-    let reported = events.lines().filter(|line| line.contains(CAUSES_FIELD)).find_map(of_line);
-    let because = reported.as_ref().and_then(|reported| reported["because"].as_array());
-    let itself = reported.as_ref().map(|reported| &reported["n"]);
-    let because: BTreeSet<u64> =
-        because.into_iter().flatten().chain(itself).filter_map(Value::as_u64).collect();
-    let in_words = |line: Value| {
-        let is_one = line["n"].as_u64().is_some_and(|n| because.contains(&n));
-        let words = line["w"].as_str().filter(|_| is_one)?;
-        Some((Duration::from_nanos(line["t"].as_u64()?), words.to_owned()))
-    };
-    events.lines().filter_map(of_line).filter_map(in_words).collect()
-}
-
-/// The JSON field that appears only in the line of a violation or an unmet expectation.
-const CAUSES_FIELD: &str = r#""because":["#;
 
 /// An event's member, time and trace text.
 #[derive(Default)]

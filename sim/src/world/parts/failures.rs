@@ -5,7 +5,7 @@ use std::time::Duration;
 use lessor::MemberId;
 
 use crate::judge::oracle::Oracle;
-use crate::judge::{Finding, Property, Subject};
+use crate::judge::{Finding, Property, Reported, Subject};
 use crate::record::breakpoint::StepCounter;
 use crate::record::evidence::conditions::Conditions;
 use crate::record::evidence::{Context, Failure};
@@ -30,18 +30,17 @@ impl Failures {
     /// Records the oracle's first deviation and first violation, if they are new.
     pub(super) fn update(&mut self, oracle: &Oracle, progress: Progress<'_>) {
         if self.deviation.is_none()
-            && let Some((at, finding)) = oracle.deviation_finding()
+            && let Some(Reported { at, finding, .. }) = oracle.first_deviation()
         {
             self.deviation = Some(self.of_finding(at, &finding, progress));
         }
         if self.violation.is_none()
-            && let Some((violation, finding)) =
-                oracle.violations().first().zip(oracle.findings().first())
+            && let Some(Reported { at, finding, .. }) = oracle.findings().first()
         {
             self.violation = if finding.is_of(Property::SPEC) {
                 self.deviation.clone()
             } else {
-                Some(self.of_finding(violation.at, finding, progress))
+                Some(self.of_finding(*at, finding, progress))
             };
         }
     }
@@ -66,7 +65,12 @@ impl Failures {
         let earlier = deviation
             .filter(|it| it.position.step <= main.position.step && it.subjects != main.subjects);
         let earlier = Vec::from_iter(earlier);
-        Context { failures: [vec![main], earlier].concat(), conditions, causes }
+        Context {
+            failures: [vec![main], earlier].concat(),
+            conditions,
+            causes,
+            ..Context::default()
+        }
     }
 
     fn of_finding(&self, at: Duration, finding: &Finding, progress: Progress<'_>) -> Found {

@@ -3,14 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use lessor::MemberId;
+use lessor::{LeaseId, MemberId};
 
 use super::failures::Failures;
 use crate::judge::oracle::Oracle;
-use crate::judge::{ClusterEvent, Event, Finding, Kind, Subject, Topic};
+use crate::judge::{ClusterEvent, Event, Finding, Kind, Reported, Subject, Topic};
 use crate::model::clock::Clock;
 use crate::record::coverage::Coverage;
 use crate::record::events::{Detail, EventLog, Seen};
+use crate::record::evidence::Context;
 use crate::record::evidence::conditions::Leaderless;
 use crate::record::recorder::{Recorder, WithRole};
 use crate::record::report::{Panic, Report, Unmet};
@@ -127,7 +128,7 @@ impl Observers {
     }
 
     pub(crate) fn record_events(&mut self, scenario: &Script, detail: &Detail) {
-        self.events = Some(Box::new(EventLog::new(&scenario.into(), detail.clone())));
+        self.events = Some(Box::new(EventLog::for_run(scenario, detail.clone())));
     }
 
     /// Checks an event, and counts its coverage.
@@ -232,16 +233,27 @@ impl Observers {
     }
 
     /// The findings, in a report that says nothing of faults or hidden properties.
-    pub(crate) fn report(&self, scenario: &Script, virtual_time: Duration) -> Report {
+    pub(crate) fn report(
+        &self,
+        scenario: &Script,
+        virtual_time: Duration,
+        client_of: impl Fn(LeaseId) -> Option<String>,
+    ) -> Report {
+        let with_client =
+            |it: Reported| Reported { client: it.finding.lease.and_then(&client_of), ..it };
+        let violations = Vec::from_iter(self.oracle.findings().iter().cloned().map(with_client));
+        let deviation = self.oracle.first_deviation().map(with_client);
+        let findings = violations.iter().chain(&deviation).cloned().collect();
         let causes = self.events.as_ref().map(|events| events.causes()).unwrap_or_default();
+        let context = Context { findings, ..self.failures.context(causes) };
         Report {
             name: scenario.name.clone(),
             seed: scenario.seed,
             may_miss: scenario.may_miss,
             stopped_at: None,
             virtual_time,
-            violations: self.oracle.violations().to_vec(),
-            deviation: self.oracle.deviation(),
+            violations: violations.iter().map(Into::into).collect(),
+            deviation: deviation.as_ref().map(Into::into),
             unmet: self.unmet.clone(),
             without_effect: Vec::new(),
             faults: BTreeMap::new(),
@@ -251,14 +263,14 @@ impl Observers {
             hidden: BTreeSet::new(),
             panic: self.panic.clone(),
             judged: self.oracle.judged().clone(),
-            trace: self.recorder.trace().clone().with_context(self.failures.context(causes)),
+            trace: self.recorder.trace().clone().with_context(context),
             events: None,
         }
     }
 
     /// Finishes the event log, if there is one.
     pub(crate) fn take_events(&mut self, scenario: &Script, report: &Report) -> Option<String> {
-        Some(self.events.take()?.finish(&scenario.into(), report))
+        Some(self.events.take()?.into_text(scenario, report))
     }
 
     /// Writes the violations that no event has caused.
