@@ -1,10 +1,12 @@
 //! Identifies kinds of failure.
 
 use crate::judge::Reported;
-use crate::record::report::{Report, Unmet, Verdict};
+use crate::record::fulfilment::Miss;
+use crate::record::report::{Report, Verdict};
 use crate::record::source_path::portable;
 
-const EXPECTATION: &str = "expectation";
+/// The fingerprint of all failed expectations.
+pub(crate) const EXPECTATION: &str = "expectation";
 
 /// The first violated property, with its clause as in `SPEC-response`, or the location of the panic.
 /// Empty if nothing failed.
@@ -27,13 +29,14 @@ pub fn fingerprint(report: &Report) -> String {
     }
 }
 
-/// Whether `report` has the fingerprint `goal`. All unmet expectations share one, so `report` must also give the result
-/// that `original` gave instead of the expected one. Numbers may differ, because shrinking changes IDs, times and counts.
+/// Whether `report` has the fingerprint `goal`. All failed expectations share one, so `report` must also miss the first
+/// one of `original`, and in the same way.
 pub(super) fn fails_like(report: &Report, goal: &str, original: &Report) -> bool {
-    let result = |unmet: &Unmet| unmet.words.replace(|it: char| !it.is_alphabetic(), "");
-    let is_repeated = |first: &Unmet| report.unmet.iter().any(|it| result(it) == result(first));
+    let missed = &report.trace.fulfilment.missed;
+    let is_repeated =
+        |first: &Miss| missed.iter().any(|it| it.line == first.line && it.actual == first.actual);
     fingerprint(report) == goal
-        && (goal != EXPECTATION || original.unmet.first().is_none_or(is_repeated))
+        && (goal != EXPECTATION || original.trace.fulfilment.missed.first().is_none_or(is_repeated))
 }
 
 /// The ID of a fingerprint's property.

@@ -7,6 +7,8 @@ pub mod batch;
 pub(crate) mod deadline;
 #[cfg(not(lessor_sim_no_cli))]
 pub mod exhaust;
+#[cfg(not(lessor_sim_no_cli))]
+pub(crate) mod files;
 mod fingerprint;
 #[cfg(not(lessor_sim_no_cli))]
 pub mod guided;
@@ -21,4 +23,4 @@ pub mod shrink;
 #[cfg(not(lessor_sim_no_cli))]
 pub mod why;
 
-pub(crate) use self::fingerprint::{fingerprint, property_of};
+pub(crate) use self::fingerprint::{EXPECTATION, fingerprint, property_of};

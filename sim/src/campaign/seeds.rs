@@ -56,12 +56,16 @@ impl Plan {
     /// The identity of the campaign to which this shard belongs.
     #[must_use]
     pub fn campaign(&self) -> CampaignId {
+        self.campaign_of(generator(&self.testbed))
+    }
+
+    fn campaign_of(&self, generator: String) -> CampaignId {
         CampaignId {
             start: self.start,
             seeds: self.seeds,
             of: self.shard.1,
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            generator: generator(&self.testbed),
+            generator,
         }
     }
 }
@@ -109,9 +113,13 @@ impl CampaignId {
 
 /// A hash that identifies the generator.
 pub(crate) fn generator(testbed: &Testbed) -> String {
+    hash_of((0..SAMPLE).map(|seed| testbed.script(seed)))
+}
+
+fn hash_of(scenarios: impl IntoIterator<Item = Script>) -> String {
     let mut hasher = twox_hash::xxhash3_128::Hasher::new();
-    for seed in 0..SAMPLE {
-        hasher.write(testbed.script(seed).to_toml().as_bytes());
+    for scenario in scenarios {
+        hasher.write(scenario.to_toml().as_bytes());
     }
     format!("{:032x}", hasher.finish_128())
 }
@@ -212,12 +220,14 @@ pub struct Tally {
     pub wall_ms: u64,
 }
 
-/// Implements [`fuzz`], but leaves it to `done` to keep the mutated scenarios that fail.
+/// Implements [`fuzz`], but leaves it to `done` to keep the mutated scenarios that fail. With a `file`, each seed runs that
+/// scenario instead of a generated one.
 pub(crate) fn run_campaign(
     plan: &Plan,
+    file: Option<&Script>,
     interrupted: &AtomicBool,
     begun: impl Fn(u64) + Sync,
-    done: impl Fn(&Outcome, &Script, usize) + Sync,
+    done: impl Fn(&Outcome, &Script, &Report, usize) + Sync,
 ) -> Tally {
     let start = Instant::now();
     let tally = Mutex::new(Tally::default());
@@ -234,13 +244,14 @@ pub(crate) fn run_campaign(
             || plan.until_stable.is_some_and(|runs| corpus().idle() >= runs)
             || too_many()
     };
-    let campaign = plan.campaign();
+    let campaign =
+        file.map_or_else(|| plan.campaign(), |file| plan.campaign_of(hash_of([file.clone()])));
     let shard = plan.shard.0;
     pool::each(plan.jobs, |number| {
         let Some(seed) = campaign.seed(shard, number).filter(|_| !enough()) else { return false };
         begun(seed);
         let changed = if plan.guided { corpus().mutate(seed) } else { None };
-        let (outcome, scenario, report, verified) = run(plan, seed, changed);
+        let (outcome, scenario, report, verified) = run(plan, file, seed, changed);
         // Scenarios are large, and only a guided campaign needs them again.
         if plan.guided {
             corpus().add(&scenario, &report);
@@ -253,7 +264,7 @@ pub(crate) fn run_campaign(
         }
         let count = failures.len();
         drop(failures);
-        done(&outcome, &scenario, count);
+        done(&outcome, &scenario, &report, count);
         let mut tally = tally.lock().unwrap_or_else(PoisonError::into_inner);
         tally.add(outcome, &report, verified);
         true
@@ -273,12 +284,26 @@ pub(crate) fn run_campaign(
     tally
 }
 
+/// The scenario of a seed, in a campaign over a file or over generated scenarios.
+pub(crate) fn scenario_of(testbed: &Testbed, file: Option<&Script>, seed: u64) -> Script {
+    match file {
+        // A step need not take effect on every seed.
+        Some(file) => Script { may_miss: true, ..file.with_seed(seed).drawn() },
+        None => testbed.script(seed),
+    }
+}
+
 /// Replays a seed, or the mutated scenario that replaces it. Also returns whether a second replay ran to check
 /// determinism. Unless the scenario is mutated, that replay runs in a fresh process.
-fn run(plan: &Plan, seed: u64, changed: Option<Script>) -> (Outcome, Script, Report, bool) {
+fn run(
+    plan: &Plan,
+    file: Option<&Script>,
+    seed: u64,
+    changed: Option<Script>,
+) -> (Outcome, Script, Report, bool) {
     let begin = Instant::now();
     let guided = changed.is_some();
-    let scenario = changed.unwrap_or_else(|| plan.testbed.script(seed));
+    let scenario = changed.unwrap_or_else(|| scenario_of(&plan.testbed, file, seed));
     let report = plan.testbed.run(&scenario, Job::Verdict(&Options::default()));
     let mut outcome = Outcome { guided, ..Outcome::new(&report) };
     outcome.wall_us = u64::try_from(begin.elapsed().as_micros()).unwrap_or(u64::MAX);
@@ -286,6 +311,8 @@ fn run(plan: &Plan, seed: u64, changed: Option<Script>) -> (Outcome, Script, Rep
     if verify {
         let again = if guided {
             Ok(plan.testbed.run(&scenario, Job::Plain).trace.hash())
+        } else if file.is_some() {
+            file_elsewhere(&plan.program, &scenario).map(|there| there.hash)
         } else {
             elsewhere(&plan.testbed, &plan.program, seed, &[]).map(|there| there.hash)
         };
@@ -321,9 +348,21 @@ pub fn elsewhere(
     seed: u64,
     more: &[&str],
 ) -> Result<Elsewhere, String> {
+    let arguments = testbed.arguments().iter().map(String::as_str).chain(more.iter().copied());
+    replay_in_process(program, seed.to_string().as_ref(), &Vec::from_iter(arguments))
+}
+
+/// Replays a scenario in a fresh process, from the file in which its failure would be saved.
+fn file_elsewhere(program: &Path, scenario: &Script) -> Result<Elsewhere, String> {
+    let failed = |error| format!("cannot write a temporary scenario file: {error}");
+    let file = tempfile::NamedTempFile::with_suffix(".toml").map_err(failed)?;
+    std::fs::write(&file, scenario.to_toml()).map_err(failed)?;
+    replay_in_process(program, file.path(), &[])
+}
+
+fn replay_in_process(program: &Path, what: &Path, more: &[&str]) -> Result<Elsewhere, String> {
     let mut command = Command::new(program);
-    command.args(["replay", &seed.to_string(), "--json", "-"]).args(testbed.arguments());
-    command.args(more).stderr(Stdio::null());
+    command.arg("replay").arg(what).args(["--json", "-"]).args(more).stderr(Stdio::null());
     // Ctrl-C signals the terminal's whole foreground group, which would make this seed look
     // nondeterministic.
     #[cfg(unix)]
@@ -417,6 +456,12 @@ impl Tally {
         if let Some(twice) = other.seeds.iter().find(|outcome| known.contains(&outcome.seed)) {
             return Err(MergeError::SeedTwice(twice.seed));
         }
+        self.absorb(other);
+        Ok(())
+    }
+
+    /// Adds the seeds and counts of any other tally.
+    pub(super) fn absorb(&mut self, other: Self) {
         if !other.seeds.is_empty() {
             self.hide(other.hidden, self.seeds.is_empty());
         }
@@ -447,7 +492,6 @@ impl Tally {
         self.acknowledged += other.acknowledged;
         self.verified += other.verified;
         self.wall_ms += other.wall_ms;
-        Ok(())
     }
 
     /// Returns the missing shards. If there are none, the tally becomes that of an unsharded
@@ -509,13 +553,17 @@ impl Tally {
         faults.chain(properties).chain(marks).chain(silent).collect()
     }
 
+    /// The most severe verdict of a seed or of the smoke test.
+    pub(super) fn worst(&self) -> Verdict {
+        let words = self.seeds.iter().map(|outcome| outcome.verdict.as_str());
+        let of_machine = self.machine.as_ref().map(|_| Verdict::Safety);
+        words.filter_map(Verdict::of_word).chain(of_machine).max().unwrap_or(Verdict::Clean)
+    }
+
     /// The most severe verdict that applies.
     #[must_use]
     pub fn verdict(&self) -> Verdict {
-        let words = self.seeds.iter().map(|outcome| outcome.verdict.as_str());
-        let of_machine = self.machine.as_ref().map(|_| Verdict::Safety);
-        let worst = words.filter_map(Verdict::of_word).chain(of_machine).max();
-        let worst = worst.unwrap_or(Verdict::Clean);
+        let worst = self.worst();
         if worst == Verdict::Clean && !self.vacuous().is_empty() {
             return Verdict::Vacuous;
         }

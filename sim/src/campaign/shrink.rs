@@ -17,6 +17,7 @@ pub use crate::compat::shrink::{Shrunk, shrink, shrink_by};
 use crate::generate::recipe_steps;
 use crate::host::Testbed;
 use crate::scenario::operation::{Activity, Disruption, Operation, Workload};
+use crate::scenario::variables::is_member;
 use crate::scenario::{
     Clocks, Configs, Crash, CrashWhen, DELAYS, Delays, Disks, Ending, Expectation, Fault, Herd,
     Instruction, NetworkSettings, PartName, Script, Signed, Span, Unsynced, Upkeep,
@@ -52,9 +53,17 @@ pub(crate) fn shrink_failure(
     progress: &dyn Fn(&Script),
 ) -> Shortest {
     deadline::within(budget.time, &budget.interrupted, |over| {
+        let scenario = &scenario.drawn();
         let goal = Goal::new(testbed, scenario, goal, over);
         let fails = |candidate: &Script, cancelled: &_| goal.fails(candidate, cancelled);
-        let mut search = Search::new(scenario, budget.jobs, over, &fails, progress);
+        let controls = goal.controls(scenario, over);
+        let can_pass = |candidate: &Script, cancelled: &_| {
+            controls.iter().all(|control| goal.is_met_under(*control, candidate, cancelled))
+        };
+        let mut search = Search {
+            can_pass: &can_pass,
+            ..Search::new(scenario, budget.jobs, over, &fails, progress)
+        };
         search.cut_after(goal.failed_at());
         search.run()
     })
@@ -77,6 +86,8 @@ pub(crate) type Fails<'a> = &'a (dyn Fn(&Script, &Arc<AtomicBool>) -> bool + Syn
 struct Search<'a> {
     best: Script,
     fails: Fails<'a>,
+    /// Whether a failing candidate could also pass, so that its failure says something.
+    can_pass: Fails<'a>,
     progress: &'a dyn Fn(&Script),
     jobs: Option<u16>,
     /// Set when the time budget is spent or the search is interrupted.
@@ -96,7 +107,16 @@ impl<'a> Search<'a> {
     ) -> Self {
         let best = scenario.clone();
         let must_round_trip = scenario.round_trips();
-        Self { best, fails, progress, jobs, over: over.clone(), tried: 0, must_round_trip }
+        Self {
+            best,
+            fails,
+            can_pass: &|_, _| true,
+            progress,
+            jobs,
+            over: over.clone(),
+            tried: 0,
+            must_round_trip,
+        }
     }
 
     /// Simplifies until nothing changes or the budget is spent.
@@ -167,11 +187,12 @@ impl<'a> Search<'a> {
             true
         });
         let found = found.into_inner();
-        if found < SEEDS {
+        let is_accepted = found < SEEDS && (self.can_pass)(&with_seed(found), over);
+        if is_accepted {
             self.best = with_seed(found);
             (self.progress)(&self.best);
         }
-        found < SEEDS
+        is_accepted
     }
 
     /// Removes as many steps as possible, first by halves and finally one by one (ddmin).
@@ -321,8 +342,9 @@ fn members(scenario: &Script) -> Vec<Script> {
     for members in (1..scenario.members).take(3) {
         let most = u64::from(members);
         let mut without = Script { members, ..scenario.clone() };
-        let gone =
-            |action: &mut Instruction| action.members_mut().iter().any(|member| member.0 > most);
+        let gone = |action: &mut Instruction| {
+            action.members_mut().iter().any(|member| !is_member(**member, members))
+        };
         without.steps.retain_mut(|step| !gone(&mut step.action));
         without.clocks.members.retain(|clock| clock.member.0 <= most);
         without.config.own.retain(|member, _| member.0 <= most);
@@ -344,7 +366,18 @@ fn weaker(scenario: &Script, position: usize) -> Vec<Script> {
         candidate.steps[position].action = action;
         candidate
     };
-    weaker_than(&scenario.steps[position].action).into_iter().map(with).collect()
+    let step = &scenario.steps[position];
+    // A pause has a `for` of its own.
+    let fits = |action: &Instruction| {
+        step.downtime.is_none() || !matches!(action, Instruction::Fault(Fault::Pause { .. }))
+    };
+    let mut simpler = Vec::from_iter(weaker_than(&step.action).into_iter().filter(fits).map(with));
+    if step.downtime.is_some() {
+        let mut without_restart = scenario.clone();
+        without_restart.steps[position].downtime = None;
+        simpler.push(without_restart);
+    }
+    simpler
 }
 
 fn weaker_than(action: &Instruction) -> Vec<Instruction> {

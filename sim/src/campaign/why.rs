@@ -13,8 +13,9 @@ use super::pool;
 pub use crate::compat::campaign::why;
 use crate::generate::generate_sparse;
 use crate::host::{Fork, Job, Options, Testbed};
+use crate::record::fulfilment::Fulfilment;
 use crate::record::report::Report;
-use crate::scenario::{Instruction, Script, ScriptStep};
+use crate::scenario::{Expectation, Instruction, Script, ScriptStep};
 
 /// A point in a run, and how many futures from it fail.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -61,9 +62,13 @@ pub(crate) fn measure(
     let violation = first.violations.first();
     let unmet = first.unmet.first();
     let failed_at = first.failed_at();
-    let at_the_end = failed_at >= scenario.duration;
+    let Fulfilment { origin, ref missed, .. } = first.trace.fulfilment;
+    // Expiries are counted only at the end.
+    let counts_expiries = !missed.is_empty()
+        && scenario.expects.iter().any(|it| matches!(it.what, Expectation::Expired { .. }));
+    let at_the_end = failed_at >= origin + scenario.duration || counts_expiries;
     let until = Some(failed_at + BEHIND).filter(|_| !at_the_end);
-    let mut scenario = scenario.clone();
+    let mut scenario = scenario.drawn();
     match unmet {
         Some(unmet) if violation.is_none() => scenario.expect_only(unmet.line),
         Some(_) | None => scenario.expects.clear(),
@@ -74,7 +79,7 @@ pub(crate) fn measure(
         let measured = pool::map(jobs, &coarse_to_fine(moments), interrupted, |_, at| {
             let at = *at;
             let fails = |seed: &u64| {
-                let future = future(scenario, at, *seed);
+                let future = future(scenario, at.saturating_sub(origin), *seed);
                 let fork = Some(Fork { at, seed: *seed });
                 let give_up = Some(interrupted.clone());
                 let options = Options { fork, until, give_up, ..Options::default() };
@@ -96,7 +101,9 @@ pub(crate) fn measure(
         });
         measured.into_iter().flatten().collect::<Vec<_>>()
     };
-    let mut moments = look(&moments(scenario, failed_at));
+    let mut absolute = scenario.clone();
+    absolute.postpone(origin);
+    let mut moments = look(&moments(&absolute, failed_at));
     moments.sort_by_key(|moment| moment.at);
     for _ in 0..REFINEMENTS {
         let Some((before, after)) = steepest(&moments) else { break };
@@ -163,7 +170,11 @@ fn future(scenario: &Script, at: Duration, seed: u64) -> Script {
     let drawn = generate_sparse(seed).steps.into_iter().filter(|step| step.at > at);
     future.steps.extend(drawn.filter_map(|step| fit_to_cluster(step, scenario)));
     future.drop_unsupported_steps();
-    future.on_log(scenario.log_name.clone())
+    Script {
+        upkeep: scenario.upkeep,
+        store: scenario.store.clone(),
+        ..future.on_log(scenario.log_name.clone())
+    }
 }
 
 /// Adapts a step to a smaller cluster, if it is valid there.

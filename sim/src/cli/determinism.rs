@@ -122,8 +122,8 @@ struct Work {
 impl Work {
     fn hashes(&self, jobs: Option<u16>) -> Vec<(u64, String)> {
         let plan = Plan { jobs, ..self.plan.clone() };
-        let done = |_: &_, _: &_, _| self.progress.done();
-        let tally = run_campaign(&plan, &self.interrupt.flag(), |_| {}, done);
+        let done = |_: &_, _: &_, _: &_, _| self.progress.done();
+        let tally = run_campaign(&plan, None, &self.interrupt.flag(), |_| {}, done);
         tally.seeds.into_iter().map(|outcome| (outcome.seed, outcome.hash)).collect()
     }
 

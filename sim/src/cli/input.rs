@@ -5,6 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use crate::model::shell::quote_path;
 pub(crate) use crate::model::shell::seed;
 use crate::scenario::{ScenarioError, Script};
 
@@ -113,7 +114,25 @@ pub(crate) fn generate_or_load(tool: &Tool, what: &Path) -> Result<Script, u8> {
             print_error(&format!("{text}: {wrong}; there is no file of that name either"));
             Err(BAD_INPUT)
         }
-        Err(_) => load(tool, what),
+        Err(_) => load(tool, what)
+            .inspect(|scenario| note_ignored_log(tool, &[what.to_owned()], [scenario])),
+    }
+}
+
+/// Says that `--log` does not move these scenarios, if any is on another log. `paths` are the user's arguments.
+pub(crate) fn note_ignored_log<'a>(
+    tool: &Tool,
+    paths: &[PathBuf],
+    scenarios: impl IntoIterator<Item = &'a Script>,
+) {
+    let Some(log) = &tool.log else { return };
+    if scenarios.into_iter().any(|scenario| scenario.log_name != *log) {
+        let default = default_directory().filter(|_| paths.is_empty());
+        let paths = Vec::from_iter(paths.iter().chain(&default).map(quote_path)).join(" ");
+        print_error(&format!(
+            "note: here a file runs on the log that it names; to run it on {log}: {} fuzz {paths} --log {log}",
+            tool.called.command
+        ));
     }
 }
 
@@ -137,7 +156,7 @@ pub(crate) fn load(tool: &Tool, path: &Path) -> Result<Script, u8> {
 }
 
 /// Prints why a file cannot be loaded, and returns the exit code.
-fn refuse(error: &ScenarioError) -> u8 {
+pub(crate) fn refuse(error: &ScenarioError) -> u8 {
     print_error(&error.to_string());
     if matches!(error, ScenarioError::OtherSchema { .. }) { CANNOT_CHECK } else { BAD_INPUT }
 }

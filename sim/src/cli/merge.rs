@@ -1,13 +1,16 @@
 //! `cargo sim merge`: combines the shards of a campaign.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 
+use crate::campaign::files::{FileCampaign, SCHEMA as FILES_SCHEMA};
 use crate::campaign::seeds::{Ended, MergeError, SCHEMA, Tally, generator};
+use crate::host::HostError;
 
 use super::Tool;
-use super::fuzz::show;
+use super::fuzz::{Failures, files, show};
 use super::output::{BAD_INPUT, INTERRUPTED, Target, print_error};
 
 #[derive(Args)]
@@ -26,20 +29,65 @@ pub(crate) fn run(tool: &Tool, args: &MergeArgs) -> u8 {
         Ok(target) => target,
         Err(code) => return code,
     };
-    match join(&args.files) {
-        Ok(merged) => {
-            let interrupted = merged.ended == Ended::Interrupted;
-            if interrupted {
-                print_error("a shard was interrupted, so the campaign is incomplete");
-            }
-            let code = if interrupted { INTERRUPTED } else { merged.verdict().code() };
-            show(&on_log_of(tool, &merged), &merged, &[].into(), target, code)
+    let shown = join(&args.files).and_then(|mut merged| {
+        let interrupted = merged.tallies().iter().any(|tally| tally.ended == Ended::Interrupted);
+        if interrupted {
+            print_error("a shard was interrupted, so the campaign is incomplete");
         }
-        Err(what) => {
-            print_error(&what);
-            BAD_INPUT
+        match merged {
+            Results::Generated(merged) => {
+                let code = if interrupted { INTERRUPTED } else { merged.verdict().code() };
+                Ok(show(&Failures::new(&on_log_of(tool, &merged), None), &merged, target, code))
+            }
+            Results::Files(merged) => {
+                show_files(tool, &merged, target).map_err(|error| error.to_string())
+            }
+        }
+    });
+    shown.unwrap_or_else(|what| {
+        print_error(&what);
+        BAD_INPUT
+    })
+}
+
+/// What `fuzz --json` writes.
+enum Results {
+    Generated(Box<Tally>),
+    Files(FileCampaign),
+}
+
+impl Results {
+    fn merge(&mut self, other: Self) -> Result<(), MergeError> {
+        match (self, other) {
+            (Self::Generated(own), Self::Generated(other)) => own.merge(*other),
+            (Self::Files(own), Self::Files(other)) => own.merge(other),
+            _ => Err(MergeError::OtherCampaign("only one of them ran scenario files".to_owned())),
         }
     }
+
+    fn tallies(&mut self) -> Vec<&mut Tally> {
+        match self {
+            Self::Generated(tally) => vec![tally],
+            Self::Files(campaign) => {
+                campaign.files.iter_mut().map(|file| &mut file.tally).collect()
+            }
+        }
+    }
+
+    fn shards(&mut self) -> u64 {
+        self.tallies().first().map_or(1, |tally| tally.campaign.of)
+    }
+}
+
+fn show_files(tool: &Tool, campaign: &FileCampaign, target: Target) -> Result<u8, HostError> {
+    let mut scripts = Vec::new();
+    for file in &campaign.files {
+        let script = file.script()?;
+        tool.testbed.validate_script(&script)?;
+        scripts.push(script);
+    }
+    let failures = Vec::from_iter(scripts.iter().map(|script| Failures::new(tool, Some(script))));
+    Ok(files::show(tool, campaign, &failures, target))
 }
 
 /// Returns a tool that uses the campaign's `--log`, so that traces and reproduce commands match the campaign's seeds.
@@ -52,15 +100,15 @@ fn on_log_of(tool: &Tool, tally: &Tally) -> Tool {
 }
 
 /// Merges these files, or explains why they are not one complete campaign.
-fn join(files: &[PathBuf]) -> Result<Tally, String> {
-    let mut merged: Option<Tally> = None;
+fn join(files: &[PathBuf]) -> Result<Results, String> {
+    let mut merged: Option<Results> = None;
     for file in files {
         let tally = load(file).map_err(|what| format!("{}: {what}", file.display()))?;
         let Some(merged) = &mut merged else {
             merged = Some(tally);
             continue;
         };
-        let of = merged.campaign.of;
+        let of = merged.shards();
         merged.merge(tally).map_err(|error| {
             let what = match error {
                 MergeError::OtherCampaign(what) => {
@@ -77,8 +125,8 @@ fn join(files: &[PathBuf]) -> Result<Tally, String> {
         })?;
     }
     let mut merged = merged.ok_or("no file is named")?;
-    let all = merged.campaign.of;
-    let missing = merged.missing();
+    let all = merged.shards();
+    let missing = BTreeSet::from_iter(merged.tallies().into_iter().flat_map(Tally::missing));
     if missing.is_empty() {
         return Ok(merged);
     }
@@ -89,7 +137,7 @@ fn join(files: &[PathBuf]) -> Result<Tally, String> {
     ))
 }
 
-fn load(file: &Path) -> Result<Tally, String> {
+fn load(file: &Path) -> Result<Results, String> {
     let failed = |error: std::io::Error| format!("cannot read it: {error}");
     // Reading a pipe or a device could block forever.
     if !std::fs::metadata(file).map_err(failed)?.is_file() {
@@ -98,13 +146,13 @@ fn load(file: &Path) -> Result<Tally, String> {
     let text = std::fs::read(file).map_err(failed)?;
     let not_ours = |error| format!("it was not written by `fuzz --json`: {error}");
     let head: Head = serde_json::from_slice(&text).map_err(not_ours)?;
-    if head.schema != SCHEMA {
-        return Err(format!(
-            "it has schema {}, but this version merges schema {SCHEMA}",
-            head.schema
-        ));
+    match head.schema {
+        SCHEMA => serde_json::from_slice(&text).map(Results::Generated).map_err(not_ours),
+        FILES_SCHEMA => serde_json::from_slice(&text).map(Results::Files).map_err(not_ours),
+        other => Err(format!(
+            "it has schema {other}, but this version merges schema {SCHEMA} or {FILES_SCHEMA}"
+        )),
     }
-    serde_json::from_slice(&text).map_err(not_ours)
 }
 
 /// The fields that all schema versions share.

@@ -6,9 +6,12 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 
+use crate::campaign::EXPECTATION;
 use crate::cargo_config::{self, DEBUG_BUILD};
 use crate::host::Testbed;
 use crate::model::shell;
+use crate::record::report::Verdict;
+use crate::scenario::PartName;
 
 use self::bugs::{BUGS_HELP, BugsArgs};
 use self::bundle::{BUNDLE_HELP, BundleArgs};
@@ -25,7 +28,6 @@ use self::why::{WHY_HELP, WhyArgs};
 
 mod bugs;
 mod bundle;
-mod campaign_page;
 mod debug;
 mod determinism;
 mod diff;
@@ -58,7 +60,7 @@ mod why;
 struct Cli {
     #[command(subcommand)]
     verb: Option<Verb>,
-    /// The log for generated scenarios: `modelled`, `raft` (lessor-raft) or `local` (standalone)
+    /// The log for generated scenarios and for `fuzz FILE`: `modelled`, `raft` (lessor-raft) or `local` (standalone)
     #[arg(long, global = true, value_name = "NAME")]
     log: Option<String>,
     /// Also prints check counts, fault counters, coverage and further commands
@@ -76,7 +78,7 @@ enum Verb {
     /// Replays one scenario, or a seed of `fuzz`, and prints its trace.
     #[command(after_help = REPLAY_HELP)]
     Replay(ReplayArgs),
-    /// Generates scenarios from seeds, checks them, and saves the failures.
+    /// Runs many seeds, of generated scenarios or of scenario files, and saves the failures.
     #[command(after_help = FUZZ_HELP)]
     Fuzz(FuzzArgs),
     /// Model-checks a small cluster to a bounded depth.
@@ -112,6 +114,8 @@ enum Verb {
 pub(crate) struct Tool {
     testbed: Testbed,
     called: Called,
+    /// The log that `--log` has selected.
+    log: Option<PartName>,
     verbose: bool,
 }
 
@@ -158,7 +162,12 @@ impl Tool {
         let here = std::env::current_dir().unwrap_or_default();
         let has_alias = command == COMMAND && cargo_config::defines(&here, "alias", DEBUG_BUILD);
         let debug_command = has_alias.then(|| format!("cargo {DEBUG_BUILD}"));
-        Self { testbed, called: Called { command, debug_command, arguments }, verbose: false }
+        Self {
+            testbed,
+            called: Called { command, debug_command, arguments },
+            log: None,
+            verbose: false,
+        }
     }
 
     /// A fingerprint, preceded by its property's name if it has one.
@@ -167,12 +176,23 @@ impl Tool {
         title.map_or_else(|| id.to_owned(), |title| format!("{title} ({id})"))
     }
 
+    /// The heading of a failure, followed by its label unless that would repeat it.
+    fn headline(&self, verdict: Verdict, fingerprint: &str) -> String {
+        let heading = output::Heading::new(verdict, [fingerprint]);
+        if fingerprint == EXPECTATION {
+            heading.to_string()
+        } else {
+            format!("{heading}: {}", self.label(fingerprint))
+        }
+    }
+
     /// Selects this log for generated scenarios.
     fn with_log(mut self, name: &str) -> Result<Self, u8> {
         self.testbed = self.testbed.with_log(name).map_err(|known| {
             output::print_error(&format!("there is no log \"{name}\"; choose one of: {known}"));
             output::BAD_INPUT
         })?;
+        self.log = PartName::new(name);
         self.called.arguments = self.testbed.arguments().to_vec();
         Ok(self)
     }
@@ -275,6 +295,7 @@ Examples:
   cargo sim replay 17 --break 12.5                     the same, stopped in gdb
   cargo sim replay 17 --scenario > seed-17.toml        the same as a scenario file
   cargo sim run seed-17.toml                           one scenario file
+  cargo sim fuzz seed-17.toml --seeds 200              that file on many seeds
   cargo sim determinism                                does a seed always give the same trace?
   cargo sim shrink 17                                  a shorter scenario with the same failure
 

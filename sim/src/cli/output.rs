@@ -1,6 +1,7 @@
 //! Output to the terminal and to files. A result that cannot be written to its file is printed
 //! instead.
 
+use std::fmt;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
@@ -8,6 +9,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use anstyle::{AnsiColor, Style};
 
+use crate::campaign::batch::Replayed;
+use crate::campaign::{EXPECTATION, fingerprint};
 use crate::record::report::{Report, Verdict};
 
 use super::Tool;
@@ -45,10 +48,41 @@ pub(crate) fn exit_code(code: u8) -> u8 {
 
 /// A verdict's name, in its colour.
 pub(crate) fn painted(verdict: Verdict) -> String {
-    let good = matches!(verdict, Verdict::Clean | Verdict::Stopped);
-    let color = if good { AnsiColor::Green } else { AnsiColor::Red };
-    let style = Style::new().fg_color(Some(color.into()));
-    format!("{style}{}{style:#}", verdict.word())
+    Heading { verdict, word: verdict.word() }.to_string()
+}
+
+/// A verdict as the text calls it. Exit codes and JSON count a failed expectation as `safety`, but no guarantee of the
+/// engine is broken then. `Display` adds the colour.
+#[derive(Clone, Copy)]
+pub(crate) struct Heading {
+    pub(crate) verdict: Verdict,
+    pub(crate) word: &'static str,
+}
+
+impl Heading {
+    /// The heading of runs with these fingerprints, of which `verdict` is the worst verdict.
+    pub(crate) fn new(verdict: Verdict, fingerprints: impl IntoIterator<Item: AsRef<str>>) -> Self {
+        let mut failures = fingerprints.into_iter().filter(|it| !it.as_ref().is_empty()).peekable();
+        let is_unmet = verdict == Verdict::Safety
+            && failures.peek().is_some()
+            && failures.all(|it| it.as_ref() == EXPECTATION);
+        Self { verdict, word: if is_unmet { "expectation failed" } else { verdict.word() } }
+    }
+
+    pub(crate) fn of(replayed: &Replayed) -> Self {
+        Self::new(replayed.verdict(), [fingerprint(&replayed.report)])
+    }
+}
+
+impl fmt::Display for Heading {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let good = matches!(self.verdict, Verdict::Clean | Verdict::Stopped);
+        let color = if good { AnsiColor::Green } else { AnsiColor::Red };
+        let style = Style::new().fg_color(Some(color.into()));
+        write!(f, "{style}")?;
+        f.pad(self.word)?;
+        write!(f, "{style:#}")
+    }
 }
 
 /// A number with a singular or plural noun.

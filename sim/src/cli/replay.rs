@@ -27,7 +27,7 @@ use super::input::{generate_or_load, seed, time};
 use super::interrupt::Interrupt;
 use super::log::{self, Level};
 use super::output::{
-    BAD_INPUT, Target, caveats, next_steps, painted, print, print_error, to_paste,
+    BAD_INPUT, Heading, Target, caveats, next_steps, print, print_error, to_paste,
 };
 use super::pager::print_paged;
 use super::progress::Progress;
@@ -384,7 +384,7 @@ fn text(
     for finding in replayed.findings() {
         let _ = writeln!(text, "  {finding}");
     }
-    format!("{text}{ending}{}: {}{}\n", report.name, painted(verdict), caveats(report))
+    format!("{text}{ending}{}: {}{}\n", report.name, Heading::of(replayed), caveats(report))
 }
 
 fn lease(text: &str) -> Result<LeaseId, String> {

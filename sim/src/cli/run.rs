@@ -9,6 +9,7 @@ use clap::Args;
 use serde_json::json;
 
 use crate::campaign::batch::{Batch, Replayed, replay_scripts};
+use crate::campaign::fingerprint;
 use crate::campaign::pool::cores;
 use crate::host::Job;
 use crate::judge::Judgements;
@@ -18,10 +19,10 @@ use crate::scenario::Script;
 
 use super::Tool;
 use super::fuzz::{SCENARIO, TIMELINE, keep};
-use super::input::{as_seed, default_directory, find, generate_or_load};
+use super::input::{as_seed, default_directory, find, load, note_ignored_log};
 use super::interrupt::Interrupt;
 use super::output::{
-    INTERRUPTED, Target, count, next_steps, painted, print, print_error, to_paste,
+    Heading, INTERRUPTED, Target, count, next_steps, print, print_error, to_paste,
 };
 use super::progress::Progress;
 use crate::model::shell::quote_path;
@@ -79,6 +80,7 @@ fn replay(tool: &Tool, args: &RunArgs, paths: &[PathBuf]) -> u8 {
         Ok(scenarios) => scenarios,
         Err(code) => return code,
     };
+    note_ignored_log(tool, &args.paths, scenarios.iter().map(|(_, scenario)| scenario));
     let progress = Progress::begin("scenarios", Some(scenarios.len() as u64), &interrupt);
     let begun = |position: usize| interrupt.begin(position, scenarios[position].1.name.clone());
     let done = |position: usize, replayed: &Replayed| {
@@ -130,7 +132,7 @@ fn load_all(
         if interrupt.is_requested() {
             return Err(INTERRUPTED);
         }
-        match generate_or_load(tool, path) {
+        match as_seed(path).map_or_else(|| load(tool, path), |seed| Ok(tool.testbed.script(seed))) {
             Ok(scenario) => scenarios.push((path.clone(), scenario)),
             Err(wrong) => code = code.max(wrong),
         }
@@ -142,7 +144,7 @@ fn load_all(
 /// The message that is printed as soon as a scenario fails.
 fn failure_message(tool: &Tool, replayed: &Replayed) -> String {
     let name = &replayed.report.name;
-    let verdict = replayed.verdict().word();
+    let verdict = Heading::of(replayed).word;
     let finding = replayed.findings().next().unwrap_or_default();
     format!("{verdict}: {name}: {finding}\n  reproduce with: {}", command(tool, replayed))
 }
@@ -173,31 +175,29 @@ fn summary(
         bases.iter().map(|(basis, runs)| format!("; {runs} checked {basis}")).collect();
     let verdict = format!(
         "{}: {}: {clean} clean, {} failed{bases}; liveness checked in {}; {} virtual s in {:.1} s, each replayed twice\n",
-        painted(worst),
+        Heading::new(worst, replayed.iter().map(|one| fingerprint(&one.report))),
         count(replayed.len(), "scenario", "scenarios"),
         replayed.len() - clean,
         replayed.iter().filter(|one| one.report.is_liveness_checked()).count(),
         virtual_time.as_secs(),
         wall.as_secs_f64(),
     );
+    let pad = replayed.iter().map(|one| Heading::of(one).word.len()).fold(14, usize::max);
     let width = replayed.iter().map(|one| one.report.name.len()).max().unwrap_or_default();
     for one in replayed {
         let report = &one.report;
-        let verdict = one.verdict();
         let _ = writeln!(
             text,
-            "{}{:pad$} {:width$}  {:>6} s virtual {:>8} events  {}",
-            painted(verdict),
-            "",
+            "{:pad$} {:width$}  {:>6} s virtual {:>8} events  {}",
+            Heading::of(one),
             report.name,
             report.virtual_time.as_secs(),
             report.trace.events(),
             report.trace.hash(),
-            pad = 14 - verdict.word().len(),
         );
     }
     for one in replayed.iter().filter(|one| one.verdict() != Verdict::Clean) {
-        let _ = writeln!(text, "\n{}: {}", one.report.name, painted(one.verdict()));
+        let _ = writeln!(text, "\n{}: {}", one.report.name, Heading::of(one));
         for finding in one.findings() {
             let _ = writeln!(text, "  {finding}");
         }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 
+use crate::campaign::EXPECTATION;
 use crate::campaign::batch::Replayed;
 use crate::campaign::seeds::fingerprint;
 use crate::campaign::shrink::{Budget, Shortest, shrink_failure};
@@ -18,8 +19,7 @@ use super::Tool;
 use super::input::{generate_or_load, time};
 use super::interrupt::Interrupt;
 use super::output::{
-    BAD_INPUT, INTERRUPTED, Target, count, painted, print, print_error, steps_after_shrink,
-    to_paste,
+    BAD_INPUT, INTERRUPTED, Target, count, print, print_error, steps_after_shrink, to_paste,
 };
 use super::progress::Progress;
 use crate::model::shell::quote_path;
@@ -43,7 +43,7 @@ pub(crate) struct ShrinkArgs {
 /// Shrinks a failure, and returns the exit code.
 pub(crate) fn run(tool: &Tool, args: &ShrinkArgs) -> u8 {
     let mut scenario = match generate_or_load(tool, &args.what) {
-        Ok(scenario) => scenario,
+        Ok(scenario) => scenario.drawn(),
         Err(code) => return code,
     };
     // Open the output file first, so that a bad path wastes no work. Without `--output` that must wait, since the name
@@ -114,10 +114,13 @@ fn finish(
     let finding = again.findings().next().unwrap_or_default();
     let from = size(scenario);
     let to = size(&found);
-    found.story = format!(
-        "Shrunk from {}, which violates {goal}, from {from} to {to}:\n{finding}",
-        scenario.name
-    );
+    let fails = if goal == EXPECTATION {
+        "misses an expectation".to_owned()
+    } else {
+        format!("violates {goal}")
+    };
+    found.story =
+        format!("Shrunk from {}, which {fails}, from {from} to {to}:\n{finding}", scenario.name);
     IdleFaults::of(&again).add_to(&mut found.story);
     let code = target.write(again.verdict().code(), &found.to_toml());
     let looks = output.with_extension("html");
@@ -135,15 +138,14 @@ fn finish(
     let output = quote_path(output);
     print(&format!(
         "{}\n  {}\n{}  # timeline: {}\n{}{}\
-         {}: {}: {from} → {to}, {members}, {} s; {} candidates, {how}\n",
+         {}: {from} → {to}, {members}, {} s; {} candidates, {how}\n",
         found.to_toml(),
         again.findings().take(5).collect::<Vec<_>>().join("\n  "),
         Evidence::of(&explained).to_text("  | "),
         looks.display(),
         to_paste("reproduce it", &format!("{command} replay {output}")),
         steps_after_shrink(tool, &output, &output),
-        painted(again.verdict()),
-        tool.label(goal),
+        tool.headline(again.verdict(), goal),
         found.duration.as_secs(),
         shrunk.tried,
     ));

@@ -22,7 +22,7 @@ use crate::record::trace::Line;
 use super::Tool;
 use super::input::{generate_or_load, time};
 use super::interrupt::Interrupt;
-use super::output::{BAD_INPUT, INTERRUPTED, Target, painted, print, print_error};
+use super::output::{BAD_INPUT, Heading, INTERRUPTED, Target, print, print_error};
 use super::progress::Progress;
 
 #[derive(Args)]
@@ -120,7 +120,7 @@ pub(crate) fn run(tool: &Tool, args: &WhyArgs) -> u8 {
     if prints {
         let finding = first.report.findings().next().unwrap_or_default();
         let curve = describe(&tool.label(&goal), &moments, decided, &lines);
-        print(&format!("{curve}\n{}: {finding}\n", painted(first.verdict())));
+        print(&format!("{curve}\n{}: {finding}\n", Heading::of(&first)));
     }
     code
 }

@@ -22,7 +22,7 @@ pub fn fuzz(
     done: impl Fn(&Outcome, &Scenario, usize) + Sync,
 ) -> Tally {
     let changed = Mutex::new(BTreeMap::new());
-    let tally = run_campaign(plan, interrupted, begun, |outcome, script, failures| {
+    let tally = run_campaign(plan, None, interrupted, begun, |outcome, script, _, failures| {
         let scenario = Scenario::from(script);
         done(outcome, &scenario, failures);
         if outcome.guided && !outcome.fingerprint.is_empty() {

@@ -9,12 +9,17 @@ use lessor::{MemberId, Request};
 use crate::generate::{for_cluster, for_standalone};
 use crate::scenario::deployment::{Keys, Settings};
 use crate::scenario::operation::{Fields, Operation};
+use crate::scenario::variables::Variables;
 use crate::scenario::{
     AnswerKind, Clocks, Configs, Delays, Disks, Ending, Expect, Fault, Herd, Injection,
-    Instruction, NetworkSettings, PartName, ScenarioError, Script, ScriptStep, Span, Upkeep,
+    Instruction, NetworkSettings, Origin, PartName, ScenarioError, Script, ScriptExpect,
+    ScriptStep, Span, Upkeep,
 };
 
 /// The input of a simulated run: settings, requests, faults and expectations.
+///
+/// It holds all of schemas 1 to 5. A file that has roles, ranges or `times_from` loads as a [`Script`]. A custom checker
+/// or fault sees such a file with the times that it states, and with a number above `members` for each role or name.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Scenario {
     /// The file name without its extension.
@@ -105,7 +110,7 @@ impl Scenario {
     /// regular file, [`ScenarioError::TooLarge`] if it exceeds
     /// [`MOST_BYTES`](crate::scenario::MOST_BYTES), and otherwise as for [`parse`](Self::parse).
     pub fn load(path: &Path) -> Result<Self, ScenarioError> {
-        Ok(Self::from(&Script::from_file(path)?))
+        Self::exactly(path, &Script::from_file(path)?)
     }
 
     /// Parses a scenario from TOML. `label` names the file in errors, and its stem becomes the
@@ -114,9 +119,22 @@ impl Scenario {
     /// # Errors
     ///
     /// [`ScenarioError::OtherSchema`] for an unsupported schema version, and
-    /// [`ScenarioError::Invalid`] for the first error in the text.
+    /// [`ScenarioError::Invalid`] for the first error in the text, or for what only a [`Script`] can hold.
     pub fn parse(label: impl AsRef<Path>, text: &str) -> Result<Self, ScenarioError> {
-        Ok(Self::from(&Script::from_toml(label, text)?))
+        Self::exactly(label.as_ref(), &Script::from_toml(&label, text)?)
+    }
+
+    /// Converts a script, unless that would change its meaning.
+    fn exactly(path: &Path, script: &Script) -> Result<Self, ScenarioError> {
+        let steps =
+            script.steps.iter().filter(|it| !it.variables.is_empty() || it.downtime.is_some());
+        let expects = script.expects.iter().filter(|it| !it.variables.is_empty() || it.is_other);
+        let of_file = (script.times_from != Origin::Start || !script.core.is_empty()).then_some(1);
+        let lines = steps.map(|it| it.line).chain(expects.map(|it| it.line));
+        let Some(line) = lines.min().or(of_file) else { return Ok(script.into()) };
+        let message = "a `Scenario` has no fields for what schema 6 adds, such as roles, ranges and `times_from`; load \
+                       the file with `Script::from_file`, and run it with `Testbed::replay_script`";
+        Err(ScenarioError::Invalid { path: path.to_owned(), line, message: message.to_owned() })
     }
 
     /// The same scenario on another log, without the faults that are impossible there. On `raft` the store is redb,
@@ -189,27 +207,46 @@ impl Action {
 
 impl From<&Step> for ScriptStep {
     fn from(Step { at, line, action }: &Step) -> Self {
-        Self { at: *at, line: *line, action: action.into() }
+        Self::new(*at, *line, action.into())
     }
 }
 
 impl From<&ScriptStep> for Step {
-    fn from(ScriptStep { at, line, action }: &ScriptStep) -> Self {
+    fn from(ScriptStep { at, line, action, .. }: &ScriptStep) -> Self {
         Self { at: *at, line: *line, action: action.into() }
+    }
+}
+
+impl From<&Expect> for ScriptExpect {
+    fn from(Expect { line, what }: &Expect) -> Self {
+        Self { line: *line, what: what.clone(), variables: Variables::default(), is_other: false }
+    }
+}
+
+impl From<&ScriptExpect> for Expect {
+    fn from(ScriptExpect { line, what, .. }: &ScriptExpect) -> Self {
+        Self { line: *line, what: what.clone() }
     }
 }
 
 /// Builds a scenario or a script from the fields that both have.
 macro_rules! convert {
-    ($from:ident $(, $own:ident)?) => {
-        convert!($from $(, $own)?; name story seed may_miss twins commits_twice forwards members duration store host
-            config log_name log upkeep disks network clocks ending herds expects)
+    ($from:ident $(, $own:ident)*) => {
+        convert!($from $(, $own)*; name story seed may_miss twins commits_twice forwards members duration store host
+            config log_name log upkeep disks network clocks ending herds)
     };
-    ($from:ident $(, $own:ident)?; $($same:ident)*) => {
-        Self { $($same: $from.$same.to_owned(),)* steps: $from.steps.iter().map(Into::into).collect(), $($own)? }
+    ($from:ident $(, $own:ident)*; $($same:ident)*) => {
+        Self {
+            $($same: $from.$same.to_owned(),)*
+            steps: $from.steps.iter().map(Into::into).collect(),
+            expects: $from.expects.iter().map(Into::into).collect(),
+            $($own,)*
+        }
     };
 }
 
+/// The view that custom checkers and faults get. It loses what only a script can hold.
+#[doc(hidden)]
 impl From<&Script> for Scenario {
     fn from(script: &Script) -> Self {
         let mut scenario = convert!(script);
@@ -227,7 +264,9 @@ impl From<&Script> for Scenario {
 impl From<&Scenario> for Script {
     fn from(scenario: &Scenario) -> Self {
         let deployment = Settings::of_seed(scenario.seed);
-        let mut script = convert!(scenario, deployment);
+        let times_from = Origin::Start;
+        let core = Variables::default();
+        let mut script = convert!(scenario, deployment, times_from, core);
         script.take_settings_from_steps();
         script
     }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use lessor::{Error, Item, LeaseId, MemberId, Request, RequestError, Response, Ttl};
 
+use super::rotation::Rotation;
 use crate::model::clock::Clock;
 use crate::scenario::Herd;
 
@@ -27,6 +28,7 @@ pub struct Lessee {
     timeouts: u32,
     action: Action,
     target: Whom,
+    rotation: Rotation,
 }
 
 /// The target of a client's next request: initially the leader, then as responses indicate.
@@ -85,6 +87,7 @@ impl Lessee {
                 timeouts: 0,
                 action: Action::Grant,
                 target: Whom::Leader,
+                rotation: Rotation::default(),
             };
             (at, client)
         })
@@ -139,6 +142,7 @@ impl Lessee {
     pub fn kept(&mut self, member: MemberId) -> Next {
         self.timeouts = 0;
         self.target = Whom::Member(member);
+        self.rotation = Rotation::default();
         self.action = Action::AwaitLoss;
         Next { label: "kept", at: self.until }
     }
@@ -163,7 +167,7 @@ impl Lessee {
 
     /// Handles a timeout at `member`. The client retries at another member immediately.
     pub fn gave_up(&mut self, now: Duration, member: MemberId) -> Next {
-        self.target = Whom::After(member);
+        self.target = self.rotation.handle_failure(member, None);
         self.timeouts += 1;
         Next { label: "timed out", at: Some(now) }
     }
@@ -180,7 +184,8 @@ impl Lessee {
         {
             self.timeouts = 0;
         }
-        self.target = answer.map_or(Whom::Leader, |(member, answer)| Whom::told(member, answer));
+        self.target = answer
+            .map_or(Whom::Leader, |(member, answer)| self.rotation.handle_response(member, answer));
         let (label, at) = match (self.action, answer.map(|(_, answer)| answer)) {
             (Action::Grant, Some(Ok(_) | Err(RequestError::Refused(Error::LeaseExists)))) => {
                 if self.items.is_empty() {
@@ -287,9 +292,9 @@ mod tests {
         let elsewhere = Err(RequestError::NotPrimary { leader: Some(A) });
         client.answered(now, now, Some((B, &elsewhere)));
         assert_eq!(client.whom(), Whom::Member(A));
-        // A redirect to the same member is ignored.
+        // The redirect was stale, so the client goes on from the member that gave it.
         client.answered(now, now, Some((A, &elsewhere)));
-        assert_eq!(client.whom(), Whom::After(A));
+        assert_eq!(client.whom(), Whom::After(B));
     }
 
     #[test]

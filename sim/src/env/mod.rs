@@ -13,4 +13,5 @@ pub mod packet;
 pub(crate) mod probe;
 #[cfg_attr(not(feature = "document-internals"), doc(hidden))]
 pub mod raft;
+pub(crate) mod rotation;
 mod store_edit;

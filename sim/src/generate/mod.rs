@@ -124,7 +124,7 @@ impl Selection {
 }
 
 fn step(at: Duration, action: Instruction) -> ScriptStep {
-    ScriptStep { at, line: 0, action }
+    ScriptStep::new(at, 0, action)
 }
 
 /// A request to the leader, without a timeout.

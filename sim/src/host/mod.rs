@@ -103,6 +103,16 @@ pub(crate) enum Job<'a> {
 }
 
 impl Testbed {
+    /// As [`replay`](Self::replay), for any scenario file.
+    ///
+    /// # Panics
+    ///
+    /// If the script names a part that this testbed does not have.
+    #[must_use]
+    pub fn replay_script(&self, script: &Script) -> Report {
+        self.run(script, Job::Plain)
+    }
+
     /// Replays a scenario for a job.
     ///
     /// # Panics

@@ -37,7 +37,7 @@ pub(super) fn open(mut seat: LogSeat) -> Result<Box<dyn AnyLog>, HostError> {
     config.leases = shared.world().config(member).clone();
     config.forwards = shared.world().scenario().forwards;
     config.max_log_bytes = tuning.max_log_bytes;
-    config.tick = config.tick * config.election_ticks / tuning.election_ticks;
+    config.tick = shared.world().scenario().raft_election_timeout() / tuning.election_ticks;
     config.election_ticks = tuning.election_ticks;
     let tick = config.tick;
     let request_timeout = config.leases.request_timeout;

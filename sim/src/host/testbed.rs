@@ -22,7 +22,7 @@ use crate::env::journal::JournalBackend;
 use crate::fault::{self, Injector};
 use crate::generate::Selection;
 use crate::judge::{Registry, registry};
-use crate::scenario::{PartName, Script};
+use crate::scenario::{Origin, PartName, Script};
 
 /// Runs a member on a simulated machine.
 ///
@@ -219,6 +219,9 @@ impl Testbed {
         let knobs =
             [lessor::knobs::ALL, lessor_raft::knobs::ALL, self.application.knobs()].concat();
         deployment.check_knobs(&knobs).map_err(|error| format!("{name}: {error}"))?;
+        if self.starts_clients && scenario.times_from != Origin::Start {
+            return Err(format!("{name}: an application's clients do not wait for `times_from`; use the step `await-leader`").into());
+        }
         if *members > 1 && !self.guarantees(host).replication {
             let error = format!(
                 "{name}: it has {members} members, but the host \"{host}\" does not promise replication; set members = 1"

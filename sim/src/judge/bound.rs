@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use crate::scenario::{PartName, Script};
+use crate::scenario::{PartName, RAFT_ELECTION_TIMEOUT, Script};
 
 /// An operation that must complete within a bound.
 #[derive(Clone, Copy, Debug)]
@@ -57,8 +57,10 @@ pub(crate) struct Bounds {
     hop: Duration,
     /// The latency that the modelled log adds to a request.
     log_delay: Duration,
-    /// The modelled log's election timeout.
+    /// The election timeout that the scenario sets, or zero.
     election_timeout: Duration,
+    /// The election timeout of `lessor-raft`, with which its heartbeat interval scales.
+    raft_timeout: Duration,
     request_timeout: Duration,
     retry_interval: Duration,
     revoke_rate: u32,
@@ -75,6 +77,7 @@ impl Bounds {
             hop: scenario.network.latency + scenario.network.jitter + scenario.disks.latency,
             log_delay: log.commit + log.apply + log.confirm,
             election_timeout: scenario.upkeep.election_timeout.unwrap_or_default(),
+            raft_timeout: scenario.raft_election_timeout(),
             request_timeout: config.request_timeout,
             retry_interval: config.retry_interval,
             revoke_rate: config.revoke_rate.get(),
@@ -90,17 +93,19 @@ impl Bounds {
             span.saturating_mul(u32::try_from(count).unwrap_or(u32::MAX))
         };
         let request = 4 * self.log_delay + 12 * self.hop;
+        // A shorter timeout tightens no bound, because the transport's timers do not shrink with it.
+        let timeout = self.raft_timeout.max(RAFT_ELECTION_TIMEOUT);
         match promise {
             Promise::Release => Duration::from_millis(100),
             Promise::Step => 8 * self.hop + Duration::from_millis(10),
-            Promise::Handover => Duration::from_millis(800),
-            Promise::Propagation => secs(1),
-            Promise::FailureDetection => Duration::from_millis(1_500),
-            Promise::Failover => secs(4) + 60 * self.hop.saturating_sub(FAST_HOP),
+            Promise::Handover => timeout * 4 / 5,
+            Promise::Propagation => timeout,
+            Promise::FailureDetection => timeout * 3 / 2,
+            Promise::Failover => 4 * timeout + 60 * self.hop.saturating_sub(FAST_HOP),
             Promise::Settling => self.of(Promise::Failover) + self.of(Promise::Propagation),
             Promise::Transfer { bytes, message_bytes } => times(self.hop, bytes / message_bytes),
             // Two admin RPCs may time out first.
-            Promise::MembershipChange { transfer } => secs(12).saturating_add(transfer),
+            Promise::MembershipChange { transfer } => (12 * timeout).saturating_add(transfer),
             Promise::Election => secs(30) + 8 * self.election_timeout + request,
             // Smoothing and the rate limit each let through at least half of `revoke_rate` per second.
             Promise::Revoke { leases } => {
@@ -124,12 +129,12 @@ impl Bounds {
 
     /// Whether round trips are well below a Raft tick, as the tighter bounds assume.
     pub(crate) fn is_fast(&self) -> bool {
-        self.hop <= FAST_HOP
+        self.hop <= FAST_HOP.min(self.raft_timeout / 40)
     }
 
     /// Whether a Raft election can complete within the election timeout.
     pub(crate) fn allows_elections(&self) -> bool {
-        self.hop <= 8 * FAST_HOP
+        self.hop <= self.raft_timeout / 5
     }
 
     /// Whether a request can complete within its timeout, given the network and the disks.

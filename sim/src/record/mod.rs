@@ -7,6 +7,7 @@ pub mod coverage;
 #[cfg_attr(not(feature = "document-internals"), doc(hidden))]
 pub mod events;
 pub(crate) mod evidence;
+pub(crate) mod fulfilment;
 pub(crate) mod idle_faults;
 #[cfg(not(lessor_sim_no_cli))]
 #[cfg_attr(not(feature = "document-internals"), doc(hidden))]

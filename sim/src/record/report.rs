@@ -31,7 +31,7 @@ pub struct Report {
     /// The first deviation of a member from its specification, which often causes a later
     /// violation.
     pub deviation: Option<Violation>,
-    /// The unmet expectations.
+    /// The unmet expectations, the earliest first.
     pub unmet: Vec<Unmet>,
     /// The scenario's faults that had no effect, each with its line.
     pub without_effect: Vec<String>,
@@ -65,7 +65,7 @@ pub struct Unmet {
     pub at: Duration,
     /// The lease that the expectation concerns.
     pub lease: Option<LeaseId>,
-    /// A message with the actual result and the line.
+    /// A message with the line, and the expected and the actual result.
     pub words: String,
 }
 

@@ -13,6 +13,7 @@ use twox_hash::xxhash3_128::Hasher;
 
 use super::breakpoint::{Position, StepCounter};
 use super::evidence::{Context, Failure};
+use super::fulfilment::Fulfilment;
 use super::tag::Tag;
 pub use crate::compat::record::folded;
 use crate::model::text::moment;
@@ -27,6 +28,7 @@ pub struct Trace {
     appended: usize,
     pub(crate) steps: StepCounter,
     context: Context,
+    pub(crate) fulfilment: Fulfilment,
     hasher: Hasher,
     events: u64,
     /// The events that were aggregated since `second`, by member and kind.

@@ -1,6 +1,10 @@
 //! What a run must have for a fault to have an effect, a property to be checked, or a mark to be reached.
 
-use super::{PartName, Script};
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use super::operation::{Activity, Disruption};
+use super::{DELAYS, Instruction, PartName, Script, Span};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Need {
@@ -33,7 +37,80 @@ pub(crate) enum Need {
     ManySeeds,
 }
 
+/// The default election timeout of `lessor-raft`.
+pub(crate) const RAFT_ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
+/// The election timeouts that a scenario on `raft` may have.
+const RAFT_ELECTION_TIMEOUTS: RangeInclusive<Duration> =
+    Duration::from_millis(100)..=Duration::from_secs(60);
+
+pub(super) fn check_raft_election_timeout(timeout: Option<Duration>) -> Result<(), String> {
+    let Some(timeout) = timeout.filter(|it| !RAFT_ELECTION_TIMEOUTS.contains(it)) else {
+        return Ok(());
+    };
+    let (least, most) = RAFT_ELECTION_TIMEOUTS.into_inner();
+    Err(format!(
+        "`election_timeout` is {}, but on raft it must be {} to {}",
+        Span(timeout),
+        Span(least),
+        Span(most)
+    ))
+}
+
 impl Script {
+    /// The election timeout of `lessor-raft` in this scenario.
+    pub(crate) fn raft_election_timeout(&self) -> Duration {
+        let applies =
+            |it: &_| self.log_name == PartName::RAFT && RAFT_ELECTION_TIMEOUTS.contains(it);
+        self.upkeep.election_timeout.filter(applies).unwrap_or(RAFT_ELECTION_TIMEOUT)
+    }
+
+    /// The whole scenario on another log, or the reason why it needs its own.
+    pub(crate) fn moved_to(&self, log: &PartName) -> Result<Self, String> {
+        if *log == self.log_name {
+            return Ok(self.clone());
+        }
+        if *log == PartName::LOCAL && self.members > 1 {
+            return Err(format!("it has {} members", self.members));
+        }
+        if self.log_name == PartName::LOCAL {
+            return Err("its member is standalone".to_owned());
+        }
+        let mut moved = self.clone().on_log(log.clone());
+        let is_lost = |action| self.supports(action) && !moved.supports(action);
+        if let Some(step) = self.steps.iter().find(|step| is_lost(&step.action)) {
+            return Err(format!("{} has `{}`", step.location(), step.action.name()));
+        }
+        if self.log != DELAYS {
+            return Err("it sets the log's delays".to_owned());
+        }
+        if *log == PartName::RAFT {
+            check_raft_election_timeout(self.upkeep.election_timeout)?;
+            moved.upkeep.election_timeout = self.upkeep.election_timeout;
+            moved.deployment.keep = self.upkeep.compact_every.unwrap_or(self.deployment.keep);
+        } else if *log == PartName::MODELLED {
+            // Every other log elects by itself.
+            moved.upkeep.election_timeout = Some(self.raft_election_timeout());
+        }
+        Ok(moved)
+    }
+
+    /// Whether an action can have its whole effect with the scenario's log, store and host.
+    fn supports(&self, action: &Instruction) -> bool {
+        let Some(operation) = action.operation() else {
+            return action.fault().is_none_or(|fault| fault.is_possible_on(&self.log_name));
+        };
+        self.offers(operation.what.needs())
+            && match &operation.what {
+                Activity::Fault(Disruption::Trigger(spec)) => {
+                    spec.faults.iter().all(|fault| fault.is_possible_on(&self.log_name))
+                        && (!spec.on.needs_raft() || self.offers(&[Need::Raft]))
+                        && (!spec.snapshot || self.offers(&[Need::ModelledLog]))
+                }
+                Activity::Fault(Disruption::EditStore { .. }) => self.has_editable_stores(),
+                Activity::Fault(_) | Activity::Client(_) | Activity::Admin(_) => true,
+            }
+    }
+
     /// Whether a run of this scenario can meet all of these needs.
     pub(crate) fn offers(&self, needs: &[Need]) -> bool {
         needs.iter().all(|need| match need {

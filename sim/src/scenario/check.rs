@@ -1,6 +1,6 @@
 //! Converts a parsed file to a scenario, and validates what the file's types cannot express.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
@@ -8,7 +8,9 @@ use std::time::Duration;
 use lessor::{
     HostCommand, Item, Lease, LeaseId, LeaseOrder, LeaseRecord, MemberId, Request, RequestId, Ttl,
 };
+use serde::Deserialize as _;
 use toml::Spanned;
+use toml::de::DeTable;
 
 use super::deployment::Settings;
 use super::error::sentence;
@@ -17,13 +19,15 @@ use super::file::{self, Ask, File};
 use super::operation::Operation;
 use super::settings::Delays;
 use super::span::Span;
+use super::variables::{Variables, is_member};
 use super::{
-    AnswerKind, Expect, Fault, Instruction, PartName, SCHEMA, ScenarioError, Script, ScriptStep,
-    step,
+    AnswerKind, Fault, Instruction, PartName, SCHEMA, ScenarioError, Script, ScriptExpect,
+    ScriptStep, notation, step,
 };
 
 use self::surroundings::{delays, disks, network};
 
+mod herds;
 mod surroundings;
 
 pub(super) fn parse(path: &Path, text: &str) -> Result<Script, ScenarioError> {
@@ -44,7 +48,11 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<Script, ScenarioError> {
         let line = line(head.schema.span().start);
         return Err(ScenarioError::OtherSchema { path, line, found });
     }
-    let file: File = toml::from_str(text).map_err(syntax)?;
+    let mut document = DeTable::parse(text).map_err(syntax)?;
+    let extracted = notation::extract(document.get_mut()).map_err(diagnostic)?;
+    let file = File::deserialize(toml::Deserializer::from(document)).map_err(syntax)?;
+    let ending_line =
+        file.ending.as_ref().and_then(|it| it.core.first()).map_or(0, |it| line(it.span().start));
     let checker = Checker::new(&file).map_err(diagnostic)?;
     let log = checker.log(file.log).map_err(diagnostic)?;
     let mut scenario = Script {
@@ -57,6 +65,7 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<Script, ScenarioError> {
         forwards: file.forwards,
         members: checker.members,
         duration: checker.duration,
+        times_from: file.times_from,
         store: file.store,
         host: file.host,
         deployment: Settings::new(file.seed, file.deployment.clone()),
@@ -72,11 +81,16 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<Script, ScenarioError> {
             .map(|ending| checker.ending(&ending))
             .transpose()
             .map_err(diagnostic)?,
+        core: extracted.core,
         steps: Vec::new(),
         herds: Vec::new(),
         expects: Vec::new(),
     };
+    // serde also takes an array for a table, which has no variables.
+    let mut of_steps = extracted.steps.into_iter();
     for step in file.step {
+        let (variables, downtime) = of_steps.next().unwrap_or_default();
+        checker.latest(&step.get_ref().at, &variables).map_err(diagnostic)?;
         let location = step.span();
         let line = line(location.start);
         let (at, action, named) = checker.step(step.into_inner(), location).map_err(diagnostic)?;
@@ -95,20 +109,31 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<Script, ScenarioError> {
                            out its commands";
             return Err(diagnostic(self::diagnostic(named, message)));
         }
-        scenario.steps.push(ScriptStep { at, line, action });
+        scenario.steps.push(ScriptStep { at, line, action, variables, downtime });
     }
     scenario.steps.sort_by_key(|step| step.at);
     scenario.take_settings_from_steps();
     changes_of_the_group(&scenario).map_err(|(line, message)| invalid(line, message))?;
-    let mut taken = BTreeMap::new();
-    for herd in file.herd {
-        let herd = checker.herd(herd.into_inner(), &mut taken).map_err(diagnostic)?;
-        scenario.herds.push(herd);
-    }
+    scenario.herds = checker.herds(file.herd, &scenario.steps).map_err(diagnostic)?;
+    let mut of_expects = extracted.expects.into_iter();
     for expect in &file.expect {
+        let (variables, is_other) = of_expects.next().unwrap_or_default();
         let what = checker.expectation(expect).map_err(diagnostic)?;
-        scenario.expects.push(Expect { line: line(expect.span().start), what });
+        expect
+            .get_ref()
+            .at
+            .iter()
+            .try_for_each(|at| checker.latest(at, &variables))
+            .map_err(diagnostic)?;
+        scenario.expects.push(ScriptExpect {
+            line: line(expect.span().start),
+            what,
+            variables,
+            is_other,
+        });
     }
+    notation::check_names(&scenario, ending_line)
+        .map_err(|(line, message)| invalid(line, message))?;
     Ok(scenario)
 }
 
@@ -116,11 +141,16 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<Script, ScenarioError> {
 /// Returns the offending line.
 fn changes_of_the_group(scenario: &Script) -> Result<(), (usize, String)> {
     let mut left = BTreeSet::new();
+    let mut left_by_role = 0;
     for step in &scenario.steps {
         match &step.action {
             Instruction::Fault(Fault::Leave { member, .. }) => {
-                left.insert(*member);
-                if left.len() == usize::from(scenario.members) {
+                if step.variables.members.is_empty() {
+                    left.insert(*member);
+                } else {
+                    left_by_role += 1;
+                }
+                if left.len() + left_by_role == usize::from(scenario.members) {
                     return Err((
                         step.line,
                         "all members leave the group; let one stay".to_owned(),
@@ -209,7 +239,7 @@ impl Checker {
         let action = match action {
             step::Action::Ask(ask) => self.ask(ask)?,
             step::Action::Inject(injection) => {
-                if !(1..=self.members.into()).contains(&injection.member.0) {
+                if !is_member(injection.member, self.members) {
                     return Err(diagnostic(named, unknown_member(injection.member, self.members)));
                 }
                 injection.into()
@@ -223,7 +253,7 @@ impl Checker {
                     Some(_) if !operation.what.has_member() => {
                         Some(format!("`{name}` takes no `member`; remove it"))
                     }
-                    Some(id) if !(1..=self.members.into()).contains(&id.0) => {
+                    Some(id) if !is_member(id, self.members) => {
                         Some(unknown_member(id, self.members))
                     }
                     _ => operation.what.mistake(self.members),
@@ -298,10 +328,16 @@ impl Checker {
     pub(super) fn member(&self, member: &Spanned<i64>) -> Result<MemberId, Diagnostic> {
         let location = member.span();
         let member = *member.get_ref();
-        if (1..=i64::from(self.members)).contains(&member) {
+        if member > 0 && is_member(MemberId(member.unsigned_abs()), self.members) {
             return Ok(MemberId(member.unsigned_abs()));
         }
         Err(diagnostic(location, unknown_member(member, self.members)))
+    }
+
+    /// Checks the upper end of a range in `at`.
+    fn latest(&self, at: &Spanned<Span>, variables: &Variables) -> Result<(), Diagnostic> {
+        let latest = Span(at.get_ref().0 + variables.at_spread);
+        self.moment("at", &Spanned::new(at.span(), latest)).map(drop)
     }
 
     pub(super) fn moment(&self, name: &str, at: &Spanned<Span>) -> Result<Duration, Diagnostic> {

@@ -23,7 +23,7 @@ pub(crate) struct Settings {
     pub(crate) linger: bool,
     pub(crate) max_log_bytes: u64,
     pub(crate) keep: u64,
-    /// The number of heartbeats in an election timeout of 1 s. Heartbeats are most of the cost of an idle member.
+    /// The number of heartbeats in an election timeout. Heartbeats are most of the cost of an idle member.
     pub(crate) election_ticks: u32,
     /// Whether Raft uses a custom `Transport`, which duplicates and reorders messages as the trait allows.
     pub(crate) datagrams: bool,

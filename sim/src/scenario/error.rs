@@ -76,7 +76,7 @@ pub(super) fn sentence(error: &toml::de::Error) -> String {
             Some("step") => {
                 let actions = allowed(expected);
                 let actions = actions.strip_prefix("at, ").unwrap_or(&actions);
-                format!("unknown action `{unknown}` in step; allowed: at, and one of {actions}")
+                format!("unknown action `{unknown}` in step; allowed: at, as, and one of {actions}")
             }
             Some(table) if !expected.contains('`') => {
                 format!("unknown field `{unknown}` in {table}; it takes none: write {table} = {{}}")
@@ -159,13 +159,15 @@ fn wanted<'e>(field: &str, expected: &'e str) -> &'e str {
 }
 
 /// An example value for a required field.
-fn example(field: &str) -> &'static str {
-    match field {
+fn example(field: &str) -> String {
+    let example = match field {
+        "schema" => return SCHEMA.to_string(),
         "duration" => "\"60s\"",
         "at" | "start" | "ttl" | "for" => "\"10s\"",
         "items" => "[\"a\"]",
         "fault" | "item" | "name" => "\"a\"",
         "what" => "\"expired\"",
         _number => "1",
-    }
+    };
+    example.to_owned()
 }

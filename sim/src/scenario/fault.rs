@@ -10,6 +10,7 @@ use super::Need;
 use super::part::PartName;
 use super::settings::{Loss, Unsynced};
 use super::span::{Signed, Span};
+use super::variables::is_member;
 
 /// A primitive fault. One with a span ends after that time; without one it lasts until it is
 /// healed.
@@ -377,7 +378,7 @@ impl Fault {
     )]
     pub(crate) fn mistake(&self, members: u8) -> Option<String> {
         let mut named = self.members().into_iter();
-        if let Some(member) = named.find(|member| !(1..=members.into()).contains(&member.0)) {
+        if let Some(member) = named.find(|member| !is_member(*member, members)) {
             return Some(unknown_member(member, members));
         }
         if let Some(0) = self.clone().count_mut() {

@@ -36,6 +36,8 @@ pub(super) struct File {
     #[serde(default = "one")]
     pub(super) members: Spanned<i64>,
     pub(super) duration: Spanned<Span>,
+    #[serde(default, rename = "times_from")]
+    pub(super) times_from: super::Origin,
     #[serde(default = "redb")]
     pub(super) store: PartName,
     #[serde(default = "driver")]
@@ -208,11 +210,11 @@ pub(super) struct OfHandle {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Herd {
-    pub(super) name: String,
+    pub(super) name: Option<String>,
     pub(super) leases: Spanned<u32>,
-    pub(super) first_lease: Spanned<i64>,
+    pub(super) first_lease: Option<Spanned<i64>>,
     pub(super) ttl: Spanned<Span>,
-    pub(super) start: Spanned<Span>,
+    pub(super) start: Option<Spanned<Span>>,
     pub(super) over: Option<Spanned<Span>>,
     pub(super) renew_every: Option<Spanned<Span>>,
     pub(super) until: Option<Spanned<Span>>,

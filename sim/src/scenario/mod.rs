@@ -21,6 +21,7 @@ mod fault;
 mod file;
 mod injection;
 mod narration;
+mod notation;
 pub(crate) mod operation;
 mod part;
 pub(crate) mod recipe;
@@ -31,9 +32,10 @@ mod step;
 #[cfg(test)]
 mod tests;
 pub(crate) mod trigger;
+pub(crate) mod variables;
 mod write;
 
-pub(crate) use self::capability::Need;
+pub(crate) use self::capability::{Need, RAFT_ELECTION_TIMEOUT};
 pub use self::check::DELAYS;
 pub(crate) use self::check::MOST_MEMBERS;
 pub use self::error::ScenarioError;
@@ -41,7 +43,8 @@ pub(crate) use self::fault::unknown_member;
 pub use self::fault::{Crash, CrashWhen, Fault, FaultKind, Then};
 pub(crate) use self::injection::Injection;
 pub use self::part::PartName;
-pub(crate) use self::script::{Instruction, Script, ScriptStep};
+pub use self::script::Script;
+pub(crate) use self::script::{Instruction, Origin, ScriptExpect, ScriptStep};
 pub use self::settings::{
     Clocks, Configs, Delays, Disks, Ending, Loss, MemberClock, NetworkSettings, Unsynced, Upkeep,
 };
@@ -172,7 +175,7 @@ impl Expectation {
     }
 }
 
-/// Parses a duration such as `1.5s`: a number followed by `ms`, `s`, `m`, `h` or `d`.
+/// Parses a duration such as `1.5s` or `1m30s`: numbers, each followed by `ms`, `s`, `m`, `h` or `d`.
 #[must_use]
 pub fn span(text: &str) -> Option<Duration> {
     span::parse(text)
@@ -180,7 +183,7 @@ pub fn span(text: &str) -> Option<Duration> {
 
 /// Like [`span`], but a bare number is in seconds.
 pub(crate) fn seconds_or_span(text: &str) -> Option<Duration> {
-    if text.ends_with(|c: char| c.is_ascii_digit()) {
+    if text.chars().all(|c| c.is_ascii_digit() || c == '.') {
         span(&format!("{text}s"))
     } else {
         span(text)
@@ -277,4 +280,4 @@ impl AnswerKind {
 }
 
 /// The version of the format that this simulator writes. It reads all earlier ones too.
-pub const SCHEMA: u64 = 5;
+pub const SCHEMA: u64 = 6;

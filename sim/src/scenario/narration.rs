@@ -47,7 +47,7 @@ impl Script {
             }) = step.action.operation()
             {
                 let who = match spec.role {
-                    None => format!("member {member}"),
+                    None => format!("member {}", write::member(*member, &step.variables)),
                     Some(RoleFilter::Any) => "any member".to_owned(),
                     Some(role) => format!("a {role}"),
                 };

@@ -11,6 +11,7 @@ use strum::{Display, EnumDiscriminants, IntoStaticStr, VariantArray, VariantName
 use super::client_fault::{ClientAction, ClientFault};
 use super::recipe::{CLIENTS, Recipe};
 use super::trigger::TriggerSpec;
+use super::variables::is_member;
 use super::{Instruction, Need, Span, unknown_member};
 
 #[derive(Clone, PartialEq, Debug)]
@@ -258,7 +259,7 @@ impl Activity {
             }
             Self::Fault(Disruption::Client(ClientFault { from: Some(from), action, .. })) => {
                 match action {
-                    ClientAction::CutOff if (1..=members.into()).contains(&from.0) => None,
+                    ClientAction::CutOff if is_member(*from, members) => None,
                     ClientAction::CutOff => Some(unknown_member(from, members)),
                     _ => Some("only `cut-off` takes `from`; remove it".to_owned()),
                 }

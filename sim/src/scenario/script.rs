@@ -7,14 +7,31 @@ use lessor::{MemberId, Request};
 
 use super::deployment::Settings;
 use super::operation::{Activity, Disruption, Operation, Workload};
+use super::variables::{Variables, placeholder_position};
 use super::{
-    AnswerKind, Clocks, Configs, DELAYS, Delays, Disks, Ending, Expect, Fault, FaultKind, Herd,
-    Injection, NetworkSettings, PartName, ScenarioError, Upkeep, check, error, read, write,
+    AnswerKind, Clocks, Configs, DELAYS, Delays, Disks, Ending, Expectation, Fault, FaultKind,
+    Herd, Injection, NetworkSettings, PartName, ScenarioError, Span, Upkeep, check, error, read,
+    write,
 };
 
-/// A scenario in its internal form. The fields are those of [`Scenario`](super::Scenario), which documents them.
+/// Any scenario that a file can hold. Unlike a [`Scenario`](super::Scenario), it has no public fields, and so can also
+/// have roles, ranges and `times_from`.
+///
+/// ```
+/// use lessor_sim::{host::Testbed, record::report::Verdict, scenario::Script};
+///
+/// let text = r#"
+///     schema = 6
+///     duration = "9s"
+///     step = [{ at = "1s..2s", crash = { member = "leader", for = "1s" } }]
+/// "#;
+/// let script = Script::from_toml("crash.toml", text)?.with_seed(7);
+/// assert_eq!(Testbed::new().replay_script(&script).verdict(), Verdict::Clean);
+/// # Ok::<(), lessor_sim::scenario::ScenarioError>(())
+/// ```
 #[derive(Clone, PartialEq, Debug)]
-pub(crate) struct Script {
+pub struct Script {
+    // `Scenario` documents the fields that both have.
     pub(crate) name: String,
     pub(crate) story: String,
     pub(crate) seed: u64,
@@ -24,6 +41,7 @@ pub(crate) struct Script {
     pub(crate) forwards: bool,
     pub(crate) members: u8,
     pub(crate) duration: Duration,
+    pub(crate) times_from: Origin,
     pub(crate) store: PartName,
     pub(crate) host: PartName,
     pub(crate) deployment: Settings,
@@ -35,9 +53,30 @@ pub(crate) struct Script {
     pub(crate) network: NetworkSettings,
     pub(crate) clocks: Clocks,
     pub(crate) ending: Option<Ending>,
+    /// The selectors of the ending's `core`.
+    pub(crate) core: Variables,
     pub(crate) steps: Vec<ScriptStep>,
     pub(crate) herds: Vec<Herd>,
-    pub(crate) expects: Vec<Expect>,
+    pub(crate) expects: Vec<ScriptExpect>,
+}
+
+/// The moment from which a scenario counts its times.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, serde::Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Origin {
+    #[default]
+    Start,
+    FirstPrimary,
+}
+
+/// An expectation. Equality ignores the line.
+#[derive(Clone, Debug)]
+pub(crate) struct ScriptExpect {
+    pub(crate) line: usize,
+    pub(crate) what: Expectation,
+    pub(crate) variables: Variables,
+    /// Whether there must be a primary, and another than the one in `what`.
+    pub(crate) is_other: bool,
 }
 
 /// An instruction and its time. Equality ignores the line.
@@ -47,6 +86,9 @@ pub(crate) struct ScriptStep {
     /// The line in the file, or 0 for a generated step.
     pub(crate) line: usize,
     pub(crate) action: Instruction,
+    pub(crate) variables: Variables,
+    /// How long the member stays down, if the action ends its process. By default another step restarts it.
+    pub(crate) downtime: Option<Span>,
 }
 
 #[derive(Clone, PartialEq, Debug)]
@@ -79,14 +121,23 @@ impl Script {
         }
     }
 
-    pub(crate) fn from_file(path: &Path) -> Result<Self, ScenarioError> {
+    /// Reads a scenario from a file.
+    ///
+    /// # Errors
+    ///
+    /// If the file cannot be read or is invalid.
+    pub fn from_file(path: &Path) -> Result<Self, ScenarioError> {
         let bytes = read(path)?;
         let text = std::str::from_utf8(&bytes);
         Self::from_toml(path, text.map_err(|error| error::not_utf8(path, &bytes, error))?)
     }
 
     /// Parses a scenario. `label` names the file in errors, and its stem becomes the scenario's name.
-    pub(crate) fn from_toml(label: impl AsRef<Path>, text: &str) -> Result<Self, ScenarioError> {
+    ///
+    /// # Errors
+    ///
+    /// The first error in the text.
+    pub fn from_toml(label: impl AsRef<Path>, text: &str) -> Result<Self, ScenarioError> {
         check::parse(label.as_ref(), text)
     }
 
@@ -96,8 +147,9 @@ impl Script {
         let name = self.name.clone();
         let story = self.story.clone();
         let deployment = self.deployment.clone();
-        Self::from_toml("", &self.to_toml())
-            .is_ok_and(|loaded| Self { name, story, deployment, ..loaded } == *self)
+        Self::from_toml("", &self.to_toml()).is_ok_and(|loaded| {
+            Self { name, story, deployment, core: self.core.clone(), ..loaded } == *self
+        })
     }
 
     /// Whether the scenario's only primitive faults are elections.
@@ -191,12 +243,35 @@ impl Script {
         self
     }
 
-    pub(crate) fn to_toml(&self) -> String {
+    /// Returns the scenario with another seed, as `replay --seed` runs it.
+    #[must_use]
+    pub fn with_seed(&self, seed: u64) -> Self {
+        Self { seed, ..self.clone() }
+    }
+
+    /// Serialises the scenario as TOML, omitting default settings.
+    #[must_use]
+    pub fn to_toml(&self) -> String {
         write::to_toml(self)
     }
 }
 
 impl ScriptStep {
+    pub(crate) fn new(at: Duration, line: usize, action: Instruction) -> Self {
+        Self { at, line, action, variables: Variables::default(), downtime: None }
+    }
+
+    /// The value of the action's `for`.
+    pub(super) fn span_mut(&mut self) -> Option<&mut Span> {
+        match &mut self.action {
+            Instruction::Request { .. } => None,
+            Instruction::Fault(Fault::Pause { span, .. }) => Some(span),
+            Instruction::Fault(fault) => fault.span_mut().unwrap_or(&mut self.downtime).as_mut(),
+            Instruction::Operation(Operation { span, .. })
+            | Instruction::Inject(Injection { span, .. }) => span.as_mut(),
+        }
+    }
+
     /// Whether the step adds a member. Such a step affects the run from its start, because that member is then not an
     /// initial member.
     pub(crate) fn is_join(&self) -> bool {
@@ -213,13 +288,29 @@ impl ScriptStep {
 
     /// The action in TOML.
     pub(crate) fn action_in_words(&self) -> String {
-        write::action(&self.action)
+        write::action(self)
     }
 }
 
 impl PartialEq for ScriptStep {
     fn eq(&self, other: &Self) -> bool {
-        (self.at, &self.action) == (other.at, &other.action)
+        let Self { at, line: _, action, variables, downtime } = self;
+        (at, action, variables, downtime)
+            == (&other.at, &other.action, &other.variables, &other.downtime)
+    }
+}
+
+impl ScriptExpect {
+    /// The expectation's fields, as an inline table.
+    pub(crate) fn in_words(&self) -> String {
+        write::expectation(self).inline()
+    }
+}
+
+impl PartialEq for ScriptExpect {
+    fn eq(&self, other: &Self) -> bool {
+        let Self { line: _, what, variables, is_other } = self;
+        (what, variables, is_other) == (&other.what, &other.variables, &other.is_other)
     }
 }
 
@@ -227,6 +318,16 @@ impl Instruction {
     /// An anonymous request without a timeout.
     pub(crate) fn request(member: Option<MemberId>, request: Request) -> Self {
         Self::Request { request, member, client: None, expected: None, timeout: None }
+    }
+
+    /// The name under which a report counts the instruction.
+    pub(crate) fn name(&self) -> &str {
+        match self {
+            Self::Request { request, .. } => crate::model::text::name_of_request(request),
+            Self::Fault(fault) => fault.kind().name(),
+            Self::Operation(operation) => operation.what.name(),
+            Self::Inject(injection) => injection.fault.as_str(),
+        }
     }
 
     pub(crate) fn fault(&self) -> Option<&Fault> {
@@ -263,9 +364,34 @@ impl Instruction {
         }
     }
 
+    /// As [`members_mut`](Self::members_mut), with the members in an operation's parameters.
+    pub(crate) fn all_members_mut(&mut self) -> Vec<&mut MemberId> {
+        let Self::Operation(Operation { member, what, .. }) = self else {
+            return self.members_mut();
+        };
+        let mut members = Vec::from_iter(what.has_member().then_some(member));
+        if let Activity::Fault(Disruption::Trigger(spec)) = what {
+            members.extend(spec.faults.iter_mut().flat_map(Fault::members_mut));
+        } else if let Activity::Fault(Disruption::Client(fault)) = what {
+            members.extend(&mut fault.from);
+        }
+        members
+    }
+
+    /// Whether the instruction is a fault of any kind, rather than the work of a client or an operator.
+    pub(crate) fn is_fault(&self) -> bool {
+        match self {
+            Self::Request { .. } => false,
+            Self::Operation(operation) => matches!(operation.what, Activity::Fault(_)),
+            Self::Fault(_) | Self::Inject(_) => true,
+        }
+    }
+
     /// Maps the members that the instruction names into a cluster of this size.
     pub(crate) fn fold_members(&mut self, members: u64) {
-        for member in self.members_mut() {
+        for member in
+            self.members_mut().into_iter().filter(|it| placeholder_position(**it).is_none())
+        {
             *member = MemberId((member.0 - 1) % members + 1);
         }
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-/// A duration: `"250ms"`, `"1.5s"`, `"10m"`, `"2h"`, `"30d"`.
+/// A duration: `"250ms"`, `"1.5s"`, `"1m30s"`, `"2h"`, `"30d"`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Span(pub Duration);
 
@@ -100,8 +100,17 @@ impl<'de> Deserialize<'de> for Signed {
     }
 }
 
-/// Parses a duration. Any unit may have decimals, but the result must be whole milliseconds.
+/// Parses a duration: a sum of terms, as in Go.
 pub(super) fn parse(text: &str) -> Option<Duration> {
+    let mut terms =
+        text.as_bytes().chunk_by(|one, next| !(one.is_ascii_alphabetic() && next.is_ascii_digit()));
+    let sum =
+        terms.try_fold(0_u64, |sum, term| sum.checked_add(millis(str::from_utf8(term).ok()?)?))?;
+    (!text.is_empty()).then_some(Duration::from_millis(sum))
+}
+
+/// Parses a number with a unit. Any unit may have decimals, but the result must be whole milliseconds.
+fn millis(text: &str) -> Option<u64> {
     let unit = text.find(|c: char| !c.is_ascii_digit() && c != '.')?;
     let (number, unit) = text.split_at(unit);
     let millis_a_unit = match unit {
@@ -117,11 +126,11 @@ pub(super) fn parse(text: &str) -> Option<Duration> {
     let fraction = decimals.parse::<u64>().ok()?.checked_mul(millis_a_unit)?;
     let whole = whole.parse::<u64>().ok()?.checked_mul(millis_a_unit)?;
     let whole_millis = fraction % scale == 0;
-    whole_millis.then(|| whole.checked_add(fraction / scale).map(Duration::from_millis))?
+    whole_millis.then(|| whole.checked_add(fraction / scale))?
 }
 
 /// The allowed syntax, for error messages.
-const FORM: &str =
+pub(super) const FORM: &str =
     "a number and a unit in a string: \"250ms\", \"1.5s\", \"10m\", \"2h\" or \"30d\"";
 
 #[cfg(test)]
@@ -138,6 +147,10 @@ mod tests {
             ("2m", Some(120_000)),
             ("1h", Some(3_600_000)),
             ("30d", Some(2_592_000_000)),
+            ("1m30s", Some(90_000)),
+            ("1h0m0.5s20ms", Some(3_600_520)),
+            ("1m30", None),
+            ("1m 30s", None),
             ("-1s", None),
             ("1", None),
             ("s", None),

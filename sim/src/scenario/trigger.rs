@@ -1,7 +1,7 @@
 //! The parameters of the `trigger` fault.
 
 use serde::{Deserialize, Serialize};
-use strum::{Display, VariantArray};
+use strum::{Display, EnumString, VariantArray};
 
 use super::{Fault, Span};
 
@@ -77,13 +77,13 @@ impl Window {
     }
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, Display)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, Display, EnumString)]
 #[serde(rename_all = "kebab-case")]
 #[strum(serialize_all = "kebab-case")]
 pub(crate) enum RoleFilter {
     Any,
     Primary,
-    /// A leader that is elected but not yet promoted.
+    /// An elected leader. A trigger's `role` matches it only until it is promoted.
     Leader,
     Follower,
 }

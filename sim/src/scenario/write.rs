@@ -7,13 +7,15 @@ use std::time::Duration;
 use lessor::{Config, HostCommand, Item, LeaseOrder, MemberId, Request};
 use serde::Serialize;
 
+use super::notation::{self, range};
+use super::variables::Variables;
 use crate::model::text;
 
 use super::check::{DELAYS, default_offset};
 use super::span::Span;
 use super::{
     AnswerKind, AtMoment, Clocks, Disks, Ending, Expectation, Herd, Instruction, MemberClock,
-    NetworkSettings, PartName, SCHEMA, Script, ScriptStep,
+    NetworkSettings, Origin, PartName, SCHEMA, Script, ScriptExpect, ScriptStep,
 };
 
 pub(super) fn to_toml(scenario: &Script) -> String {
@@ -34,6 +36,10 @@ pub(super) fn to_toml(scenario: &Script) -> String {
         .field_unless("forwards", scenario.forwards, &false)
         .field_unless("members", scenario.members, &1)
         .span("duration", scenario.duration)
+        .maybe(
+            "times_from",
+            (scenario.times_from == Origin::FirstPrimary).then(|| quoted("first-primary")),
+        )
         .maybe("store", part(&scenario.store, &PartName::REDB))
         .maybe("host", part(&scenario.host, &PartName::DRIVER));
     text.push_str(&head.lines());
@@ -64,7 +70,7 @@ pub(super) fn to_toml(scenario: &Script) -> String {
         table(&mut text, "[[clock]]", &self::clock(*clock));
     }
     if let Some(ending) = &scenario.ending {
-        table(&mut text, "[ending]", &self::ending(ending));
+        table(&mut text, "[ending]", &self::ending(ending, &scenario.core));
     }
     for step in &scenario.steps {
         table(&mut text, "[[step]]", &self::step(step));
@@ -73,7 +79,7 @@ pub(super) fn to_toml(scenario: &Script) -> String {
         table(&mut text, "[[herd]]", &self::herd(herd));
     }
     for expect in &scenario.expects {
-        table(&mut text, "[[expect]]", &expectation(&expect.what));
+        table(&mut text, "[[expect]]", &expectation(expect));
     }
     text
 }
@@ -149,8 +155,9 @@ fn clock(clock: MemberClock) -> Fields {
         .field_unless("drift_ppm", clock.drift_ppm, &0)
 }
 
-fn ending(ending: &Ending) -> Fields {
-    let core = (!ending.core.is_empty()).then(|| numbers(&ending.core));
+fn ending(ending: &Ending, variables: &Variables) -> Fields {
+    let core = (!ending.core.is_empty())
+        .then(|| array(ending.core.iter().map(|it| member(*it, variables))));
     Fields::default().span("at", ending.at).maybe("core", core)
 }
 
@@ -166,13 +173,26 @@ fn log(scenario: &Script) -> Fields {
 }
 
 fn step(step: &ScriptStep) -> Fields {
-    let mut fields = Fields::default().span("at", step.at);
-    fields.0.push(action(&step.action));
-    fields
+    let mut fields = Fields::default().field("at", range(step.at, step.variables.at_spread));
+    fields.0.push(action(step));
+    match &step.variables.names[..] {
+        [] => fields,
+        [name] => fields.field("as", quoted(name)),
+        names => fields.field("as", array(names.iter().map(|name| quoted(name)))),
+    }
 }
 
-/// An action, without its time.
-pub(super) fn action(action: &Instruction) -> String {
+/// A step's action, without its time.
+pub(super) fn action(step: &ScriptStep) -> String {
+    notation::insert(step, instruction(&step.action))
+}
+
+/// A member's number, role or name.
+pub(super) fn member(member: MemberId, variables: &Variables) -> String {
+    variables.selector(member).map_or_else(|| member.to_string(), ToString::to_string)
+}
+
+fn instruction(action: &Instruction) -> String {
     match action {
         Instruction::Request {
             request,
@@ -255,10 +275,13 @@ fn herd(herd: &Herd) -> Fields {
         .maybe("drift_ppm", herd.drift_ppm)
 }
 
-fn expectation(expectation: &Expectation) -> Fields {
-    match expectation {
+pub(super) fn expectation(expect: &ScriptExpect) -> Fields {
+    let named = |it| member(it, &expect.variables);
+    match &expect.what {
         Expectation::At { at, member, what } => {
-            let fields = Fields::default().span("at", *at).maybe("member", *member);
+            let fields = Fields::default()
+                .field("at", range(*at, expect.variables.at_spread))
+                .maybe("member", member.map(named));
             match what {
                 AtMoment::Present(id, present) => {
                     fields.field("lease", id).field("present", present)
@@ -271,7 +294,13 @@ fn expectation(expectation: &Expectation) -> Fields {
                 AtMoment::Holder(item, holder) => {
                     fields.field("item", key(item)).field("holder", or_none(*holder))
                 }
-                AtMoment::Primary(primary) => fields.field("primary", or_none(*primary)),
+                AtMoment::Primary(None) if expect.is_other => {
+                    fields.field("primary", quoted("any"))
+                }
+                AtMoment::Primary(Some(old)) if expect.is_other => {
+                    fields.field("primary", Fields::default().field("not", named(*old)).inline())
+                }
+                AtMoment::Primary(primary) => fields.field("primary", or_none(primary.map(named))),
                 AtMoment::Leases(count) => fields.field("leases", count),
             }
         }
@@ -286,7 +315,7 @@ fn expectation(expectation: &Expectation) -> Fields {
 
 /// The fields of a table, each as `name = value`.
 #[derive(Default)]
-struct Fields(Vec<String>);
+pub(super) struct Fields(Vec<String>);
 
 impl Fields {
     fn field(mut self, name: &str, value: impl Display) -> Self {
@@ -317,7 +346,7 @@ impl Fields {
         self.0.iter().map(|field| format!("{field}\n")).collect()
     }
 
-    fn inline(&self) -> String {
+    pub(super) fn inline(&self) -> String {
         if self.0.is_empty() { "{}".to_owned() } else { format!("{{ {} }}", self.0.join(", ")) }
     }
 }
@@ -335,11 +364,11 @@ fn key(item: &Item) -> String {
 }
 
 fn keys(items: &[Item]) -> String {
-    format!("[{}]", items.iter().map(key).collect::<Vec<_>>().join(", "))
+    array(items.iter().map(key))
 }
 
-fn numbers(members: &[MemberId]) -> String {
-    format!("[{}]", members.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "))
+fn array(values: impl Iterator<Item = String>) -> String {
+    format!("[{}]", Vec::from_iter(values).join(", "))
 }
 
 fn or_none(number: Option<impl Display>) -> String {

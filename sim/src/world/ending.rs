@@ -16,11 +16,13 @@ impl World {
     }
 
     pub(super) fn is_in_core(&self, member: MemberId) -> bool {
-        let ending = self.scenario.ending.as_ref();
+        // A core with roles is unknown until the ending resolves them.
+        let ending = self.scenario.ending.as_ref().filter(|_| self.scenario.core.is_empty());
         ending.is_none_or(|ending| ending.core.is_empty() || ending.core.contains(&member))
     }
 
     pub(super) fn begin_ending(&mut self) {
+        self.resolve_core();
         let core = self.core();
         self.report_unfired_faults();
         self.run.heal();

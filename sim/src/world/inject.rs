@@ -31,8 +31,12 @@ impl World {
         self.faults.count_injected(fault.kind(), fault.times());
         self.emit(None, Kind::Ordered { step, fault });
         let members = &self.target_states(fault);
-        let effect =
-            if self.is_applicable(fault) { self.apply(step, fault) } else { HasEffect::Never };
+        let effect = if self.is_applicable(fault) {
+            self.steps.arm_downtime(step);
+            self.apply(step, fault)
+        } else {
+            HasEffect::Never
+        };
         if effect != HasEffect::Never {
             self.emit(None, Kind::Struck { fault, members });
         }
@@ -40,7 +44,7 @@ impl World {
             HasEffect::Now => self.faults.record_effect(fault.kind()),
             HasEffect::Later => {}
             HasEffect::Never => {
-                self.faults.had_no_effect(self.steps.no_effect(step));
+                self.faults.had_no_effect(Some(step), self.steps.no_effect(step));
                 if fault.span().is_some() {
                     self.emit(None, Kind::Over { step, fault, why: OverBy::Nothing });
                 }

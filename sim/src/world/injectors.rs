@@ -48,10 +48,10 @@ impl World {
                 self.start_injector(step, (what.name(), injector), member, span);
             }
             Started::Done(false) => {
-                self.faults.count_operation(what.name(), Some(self.steps.no_effect(step)));
+                self.faults.count_operation(step, what.name(), Some(self.steps.no_effect(step)));
             }
             Started::Done(true) => {
-                self.faults.count_operation(what.name(), None);
+                self.faults.count_operation(step, what.name(), None);
                 what.impairs().into_iter().for_each(|impaired| self.impair_at(member, impaired));
             }
         }

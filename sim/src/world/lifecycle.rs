@@ -6,6 +6,7 @@ use lessor::MemberId;
 use lessor_raft::Remedy;
 
 use super::parts::agenda::Due;
+use super::parts::process::ProcessState;
 use super::{HostAction, World};
 use crate::env::disk::DiskFailures;
 use crate::judge::health::Part;
@@ -57,6 +58,14 @@ impl World {
         self.machines.storage(member).power_on();
         self.boot(member);
         self.update_health();
+    }
+
+    /// Restarts a member, unless another process has followed the one of this number.
+    pub(super) fn end_downtime(&mut self, member: MemberId, number: u64) {
+        let process = self.machines.process(member);
+        if process.state() == ProcessState::Down && process.number() == number {
+            self.restart(member);
+        }
     }
 
     /// Gives a member's clock a new epoch. A host of the bare core handles instants itself, and must not rely on those
@@ -220,6 +229,12 @@ impl World {
         self.emit(Some(member), Kind::Down { all: all_down && self.machines.len() > 1 });
         self.log.consensus_mut().crash(self.run.now(), member);
         self.update_health();
+        if let Some(downtime) =
+            self.steps.take_downtime(member, self.machines.storage(member).pending_crash())
+        {
+            let due = Due::Restart(member, self.process_number(member));
+            self.agenda.plan(self.now().saturating_add(downtime), due);
+        }
         if !self.allows_faults() {
             self.agenda.plan(self.now() + RESTART_DELAY, Due::Revive(member));
         }

@@ -19,6 +19,7 @@ use self::parts::log::Log;
 use self::parts::machines::Machines;
 use self::parts::network::Network;
 use self::parts::observers::Observers;
+use self::parts::roles::Roles;
 use self::parts::run::{Phase, Run};
 use self::parts::steps::{Steps, Task};
 use crate::env::lessee::Lessee;
@@ -26,7 +27,7 @@ use crate::judge::{ClusterEvent, Event, Finding, Kind, Registry, Role, Topic};
 use crate::record::events::Detail;
 use crate::record::recorder::WithRole;
 use crate::record::trace::{Focus, Line};
-use crate::scenario::{Expectation, Script};
+use crate::scenario::{Expectation, Origin, Script};
 
 mod audit;
 mod clients;
@@ -46,6 +47,7 @@ mod reopen;
 mod replication;
 mod report;
 mod requests;
+mod roles;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -74,6 +76,7 @@ pub(crate) struct World {
     deployment: Deployment,
 
     steps: Steps,
+    roles: Roles,
     faults: Faults,
     herds: Herds,
     pub(crate) clients: Clients,
@@ -86,8 +89,11 @@ pub(crate) struct World {
 
 impl World {
     pub(crate) fn new(scenario: &Script) -> Self {
+        let drawn = scenario.drawn();
+        let scenario = &drawn;
+        let setup =
+            [(scenario.summary(), Topic::Setup), (scenario.describe_triggers(), Topic::Routine)];
         let mut world = Self {
-            scenario: scenario.clone(),
             run: Run::default(),
             agenda: Agenda::default(),
             log: Log::new(scenario),
@@ -95,6 +101,7 @@ impl World {
             network: Network::new(scenario),
             deployment: Deployment::new(scenario),
             steps: Steps::new(scenario),
+            roles: Roles::new(scenario.seed),
             faults: Faults::default(),
             herds: Herds::default(),
             clients: Clients::default(),
@@ -102,17 +109,21 @@ impl World {
             health: HealthMonitor::new(scenario),
             levels: Levels::default(),
             observers: Observers::new(scenario),
+            scenario: drawn,
         };
         // What a trigger injects has lines of its own.
-        for (lines, topic) in
-            [(scenario.summary(), Topic::Setup), (scenario.describe_triggers(), Topic::Routine)]
-        {
+        for (lines, topic) in setup {
             for words in lines {
                 let line = Line { at: Duration::ZERO, member: None, kind: "setup", words };
                 world.observers.recorder_mut().show(line, topic.into());
             }
         }
-        world.plan_scenario();
+        match world.scenario.times_from {
+            Origin::Start => world.plan_scenario(),
+            Origin::FirstPrimary => {
+                _ = world.agenda.plan(Duration::ZERO, Due::FirstPrimary(Duration::ZERO))
+            }
+        }
         for member in world.members() {
             world.boot(member);
         }
@@ -185,7 +196,9 @@ impl World {
     /// Stops the run at `until`, unless it ends first. The final checks are then skipped.
     pub(crate) fn stop_at(&mut self, until: Duration) {
         let duration = self.scenario.duration;
-        let is_early = until < duration || until > duration && self.has_audit();
+        let is_early = self.scenario.times_from != Origin::Start
+            || until < duration
+            || until > duration && self.has_audit();
         self.run.stop_at(is_early.then_some(until));
     }
 
@@ -205,6 +218,7 @@ impl World {
         self.machines.reseed(seed);
         self.network.reseed(seed);
         self.log.reseed(seed);
+        self.roles.reseed(seed);
         Some(1 + seed % 1_009)
     }
 
@@ -223,6 +237,7 @@ impl World {
             && let Some(due) = self.agenda.pop_due(self.now())
         {
             match due {
+                Due::FirstPrimary(waited) => self.await_first_primary(waited),
                 Due::Step(step) => self.step(step),
                 Due::Expect(position) => self.check_expectation_at(position),
                 Due::HerdClient(_) | Due::Retry(_) if self.run.phase() == Phase::Audit => {}
@@ -230,6 +245,7 @@ impl World {
                 Due::Retry(step) => self.retry_step(step),
                 Due::Timeout(call) => self.handle_call_timeout(call),
                 Due::Resume(member, process) => self.resume(member, process),
+                Due::Restart(member, process) => self.end_downtime(member, process),
                 Due::FaultEnds(step) => self.expire_fault(step),
                 Due::Send(packet) => self.transmit(packet),
                 Due::Arrive(packet, process) => self.arrive(packet, process),
@@ -314,6 +330,9 @@ impl World {
     }
 
     fn step(&mut self, step: usize) {
+        if !self.resolve_step(step) {
+            return;
+        }
         match self.steps.start(step, self.allows_faults()) {
             None => return,
             Some(Task::Inject(injection)) => return self.start_custom(step, &injection),

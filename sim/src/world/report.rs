@@ -22,7 +22,12 @@ impl World {
         let virtual_time = first.or(self.run.ended_at()).unwrap_or(self.scenario.duration);
         let mut report = Report {
             stopped_at: self.run.until().filter(|_| violations.is_empty()),
-            without_effect: self.faults.without_effect().to_vec(),
+            without_effect: self
+                .faults
+                .without_effect()
+                .iter()
+                .map(|(_, line)| line.clone())
+                .collect(),
             faults: self.faults.counts().clone(),
             ..self.observers.report(&self.scenario, virtual_time, |lease| self.client_of(lease))
         };
@@ -30,7 +35,24 @@ impl World {
             count.effective = count.effective.saturating_sub(self.clients.unfired_faults());
         }
         report.hidden = self.hidden(&report);
+        report.trace.fulfilment.effective = self.effective_lines(&report);
         report
+    }
+
+    /// The lines of the file's steps that have run and had an effect.
+    fn effective_lines(&self, report: &Report) -> BTreeSet<usize> {
+        let idle =
+            BTreeSet::from_iter(self.faults.without_effect().iter().filter_map(|(step, _)| *step));
+        // The effects of lasting and armed faults are counted by kind.
+        let is_idle_kind = |name: &str| {
+            report.faults.get(name).is_some_and(|count| count.effective == 0)
+                && !report.hidden.contains(name)
+        };
+        let effective = self
+            .steps
+            .started()
+            .filter(|(number, step)| !idle.contains(number) && !is_idle_kind(step.action.name()));
+        effective.map(|(_, step)| step.line).collect()
     }
 
     /// The event log, if one was requested.

@@ -154,9 +154,10 @@ impl World {
             Caller::Step(step) => {
                 if self.steps.handle_response(step, member, answer) && !served {
                     self.agenda.plan(self.now() + lessee::PAUSE, Due::Retry(step));
-                }
-                if let Some(next) = next_page(request, answer) {
+                } else if let Some(next) = next_page(request, answer) {
                     self.send_request(caller, Some(member), next, false);
+                } else if !self.has_ended() {
+                    self.check_answer(step);
                 }
             }
             Caller::Client(client, id) => self.client_answered(client, id, answer.clone()),

@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crate::campaign::fingerprint::fails_like;
+use crate::campaign::fingerprint::{EXPECTATION, fails_like};
 use crate::host::{Job, Options, Testbed};
+use crate::record::fulfilment::Fulfilment;
 use crate::record::report::Report;
 use crate::scenario::Script;
 
@@ -13,6 +14,14 @@ pub(crate) struct Goal<'a> {
     testbed: &'a Testbed,
     fingerprint: &'a str,
     original: Report,
+}
+
+/// A variation under which a scenario meets the expectation that it otherwise misses. A candidate must keep the
+/// original's controls, because most expectations fail trivially once their clients or elections are removed.
+#[derive(Clone, Copy)]
+pub(super) enum Control {
+    NoFaults,
+    OtherSeed,
 }
 
 impl<'a> Goal<'a> {
@@ -25,8 +34,38 @@ impl<'a> Goal<'a> {
         Self { testbed, fingerprint, original: replay(testbed, scenario, cancelled) }
     }
 
+    /// The time of the failure, as the scenario counts it.
     pub(super) fn failed_at(&self) -> Duration {
-        self.original.failed_at()
+        self.original.failed_at().saturating_sub(self.original.trace.fulfilment.origin)
+    }
+
+    /// The controls under which the original meets the expectation that it misses.
+    pub(super) fn controls(&self, original: &Script, cancelled: &Arc<AtomicBool>) -> Vec<Control> {
+        let all = [Control::NoFaults, Control::OtherSeed].into_iter();
+        all.filter(|control| self.is_met_under(*control, original, cancelled)).collect()
+    }
+
+    pub(super) fn is_met_under(
+        &self,
+        control: Control,
+        scenario: &Script,
+        cancelled: &Arc<AtomicBool>,
+    ) -> bool {
+        let missed = self.original.trace.fulfilment.missed.first();
+        let Some(miss) = missed.filter(|_| self.fingerprint == EXPECTATION) else { return false };
+        let meets = |variant: Script| {
+            let Fulfilment { met, missed, .. } =
+                replay(self.testbed, &variant, cancelled).trace.fulfilment;
+            met.contains(&miss.line) && missed.iter().all(|it| it.line != miss.line)
+        };
+        match control {
+            Control::NoFaults => {
+                let mut calm = scenario.clone();
+                calm.steps.retain(|step| !step.action.is_fault());
+                meets(calm)
+            }
+            Control::OtherSeed => (0..super::SEEDS).map(|seed| scenario.with_seed(seed)).any(meets),
+        }
     }
 
     pub(crate) fn fails(&self, candidate: &Script, cancelled: &Arc<AtomicBool>) -> bool {

@@ -378,13 +378,13 @@ pub(in crate::generate) fn during_transitions(
         draw.pick(&TRANSITION_FAULTS).inject(draw, limits, &mut drawn);
         let at = at + draw.span_ms(1, 200);
         let first = drawn.iter().map(|step| step.at).min();
-        for ScriptStep { at: then, mut action, line } in drawn {
+        for ScriptStep { at: then, mut action, line, .. } in drawn {
             if let Instruction::Fault(fault) = &mut action {
                 fault.members_mut().into_iter().for_each(|of| *of = member);
             }
             let at = at + then.saturating_sub(first.unwrap_or_default());
             if at < limits.until {
-                steps.push(ScriptStep { at, action, line });
+                steps.push(ScriptStep::new(at, line, action));
             }
         }
     }

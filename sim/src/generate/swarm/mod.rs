@@ -10,9 +10,10 @@ use lessor::{Config, MemberId};
 use self::faults::Limits;
 use super::draw::Draw;
 use crate::scenario::deployment::Settings;
+use crate::scenario::variables::Variables;
 use crate::scenario::{
     Clocks, Configs, Delays, Disks, Ending, Fault, FaultKind, Instruction, MemberClock,
-    NetworkSettings, PartName, Script, ScriptStep, Upkeep,
+    NetworkSettings, Origin, PartName, Script, ScriptStep, Upkeep,
 };
 
 pub(super) mod faults;
@@ -99,6 +100,8 @@ pub(super) fn draw_settings(
         forwards: members > 1 && stream("forwards").chance(20),
         members,
         duration: fault_phase + rest,
+        times_from: Origin::Start,
+        core: Variables::default(),
         // Few seeds use redb, which costs as much as everything else together.
         store: if members <= 3 && stream("store").chance(20) {
             PartName::REDB

@@ -79,6 +79,8 @@ pub struct EventLog {
     schema: &'static str,
     detail: Detail,
     herds: Vec<Herd>,
+    /// The scenario as a file, before the run resolves its times and roles.
+    source: String,
     /// The line of each step in the scenario file.
     steps: Vec<usize>,
     lines: String,
@@ -217,6 +219,7 @@ impl EventLog {
             schema: SCHEMA,
             detail,
             herds: scenario.herds.clone(),
+            source: scenario.to_toml(),
             steps: scenario.steps.iter().map(|step| step.line).collect(),
             lines: String::new(),
             links: Vec::new(),
@@ -410,7 +413,7 @@ impl EventLog {
                 "leases": self.detail.leases.iter().copied().map(Number::from).collect::<Vec<_>>(),
                 "members": self.detail.members,
             },
-            "scenario": scenario.to_toml(),
+            "scenario": self.source,
         });
         format!("{header}\n{}", self.lines)
     }

@@ -1,5 +1,4 @@
-//! Validates the tables for settings, log, disks, network, clocks, liveness phase and client
-//! groups.
+//! Validates the tables for settings, log, disks, network, clocks and liveness phase.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,15 +6,14 @@ use std::time::Duration;
 use lessor::{Config, MemberId};
 use toml::Spanned;
 
-use super::{
-    Checker, Diagnostic, MAX_LEASES, default_offset, diagnostic, grantable, lease, positive,
-};
+use super::{Checker, Diagnostic, default_offset, diagnostic, positive};
+use crate::scenario::capability::check_raft_election_timeout;
 use crate::scenario::fault;
 use crate::scenario::file;
 use crate::scenario::settings::Delays;
 use crate::scenario::span::Span;
 use crate::scenario::{
-    Clocks, Configs, DELAYS, Disks, Ending, Herd, MemberClock, NetworkSettings, PartName, Upkeep,
+    Clocks, Configs, DELAYS, Disks, Ending, MemberClock, NetworkSettings, PartName, Upkeep,
 };
 
 pub(super) fn delays(file: &file::Log) -> Delays {
@@ -50,7 +48,7 @@ fn share(name: &str, ppm: Option<&Spanned<u32>>) -> Result<u32, Diagnostic> {
 }
 
 /// A clock drift in parts per million.
-fn rate(name: &str, ppm: &Spanned<i32>) -> Result<i32, Diagnostic> {
+pub(super) fn rate(name: &str, ppm: &Spanned<i32>) -> Result<i32, Diagnostic> {
     match fault::rate(name, *ppm.get_ref()) {
         Some(message) => Err(diagnostic(ppm.span(), message)),
         None => Ok(*ppm.get_ref()),
@@ -106,11 +104,16 @@ impl Checker {
             let message = format!("the log \"{name}\" is for one member, but members is {members}");
             return Err(diagnostic(location, message));
         }
+        let is_raft = *name == PartName::RAFT;
+        if let Some(timeout) = log.election_timeout.as_ref().filter(|_| is_raft) {
+            check_raft_election_timeout(Some(timeout.get_ref().0))
+                .map_err(|message| diagnostic(timeout.span(), message))?;
+        }
         let settings = [
             ("commit_delay", log.commit_delay.is_some()),
             ("apply_delay", log.apply_delay.is_some()),
             ("confirm_delay", log.confirm_delay.is_some()),
-            ("election_timeout", log.election_timeout.is_some()),
+            ("election_timeout", log.election_timeout.is_some() && !is_raft),
             ("compact_every", log.compact_every.is_some()),
         ];
         match settings.iter().find(|(_, is_there)| *is_there) {
@@ -167,72 +170,5 @@ impl Checker {
             return Err(diagnostic(location, "`core` must name more than half of the members"));
         }
         Ok(Ending { at, core })
-    }
-
-    /// Validates a client group, whose lease IDs must be free. `taken` maps the first ID of each earlier group to its
-    /// last ID and name.
-    pub(super) fn herd(
-        &self,
-        herd: file::Herd,
-        taken: &mut BTreeMap<i64, (i64, String)>,
-    ) -> Result<Herd, Diagnostic> {
-        let leases = *herd.leases.get_ref();
-        if !(1..=MAX_LEASES).contains(&leases) {
-            let message = format!("leases is {leases}, but must be 1 to {MAX_LEASES}");
-            return Err(diagnostic(herd.leases.span(), message));
-        }
-        let first = *herd.first_lease.get_ref();
-        let location = herd.first_lease.span();
-        let last = first.checked_add(i64::from(leases) - 1);
-        let Some(last) = last.filter(|last| first > 0 || *last < 0) else {
-            let message =
-                format!("first_lease is {first}, so one of the ids would be 0 or too large");
-            return Err(diagnostic(location, message));
-        };
-        let before = taken.range(..=last).next_back();
-        if let Some((_, (_, name))) = before.filter(|(_, (other, _))| first <= *other) {
-            let name = name.escape_debug();
-            let message =
-                format!("leases {first} to {last} overlap with the leases of herd {name}");
-            return Err(diagnostic(location, message));
-        }
-        taken.insert(first, (last, herd.name.clone()));
-        let start = self.moment("start", &herd.start)?;
-        let over = herd.over.as_ref().map_or(Duration::ZERO, |over| over.get_ref().0);
-        if let Some(field) = &herd.over
-            && start.saturating_add(over) > self.duration
-        {
-            let end = Span(self.duration);
-            let message = format!("`start` and `over` reach past the end of the scenario at {end}");
-            return Err(diagnostic(field.span(), message));
-        }
-        let keep_alive = herd.keep_alive.unwrap_or(false);
-        if let Some(field) = herd.renew_every.as_ref().filter(|_| keep_alive) {
-            let message =
-                "`renew_every` cannot be used with `keep_alive`, because a guard renews by itself";
-            return Err(diagnostic(field.span(), message.to_owned()));
-        }
-        if let Some(field) = herd.drift_ppm.as_ref().filter(|_| !keep_alive) {
-            let message =
-                "`drift_ppm` is for the clocks of guards, so it needs `keep_alive = true`";
-            return Err(diagnostic(field.span(), message.to_owned()));
-        }
-        Ok(Herd {
-            name: herd.name,
-            leases,
-            first_lease: lease(&herd.first_lease)?,
-            ttl: grantable(&herd.ttl)?,
-            start,
-            over,
-            renew_every: herd
-                .renew_every
-                .map(|every| positive("renew_every", &every))
-                .transpose()?,
-            until: herd.until.map(|until| self.moment("until", &until)).transpose()?,
-            items: herd.items.unwrap_or(1),
-            patience: herd.patience.map(|span| positive("timeout", &span)).transpose()?,
-            keep_alive,
-            drift_ppm: herd.drift_ppm.map(|ppm| rate("drift_ppm", &ppm)).transpose()?,
-        })
     }
 }

@@ -5,6 +5,8 @@ use std::time::Duration;
 use lessor::MemberId;
 
 use super::storage::ClientStorage;
+use crate::env::lessee::Whom;
+use crate::env::rotation::Rotation;
 use crate::generate::draw::Draw;
 use crate::model::clock::Clock;
 use crate::scenario::Script;
@@ -17,8 +19,7 @@ pub(crate) struct Client {
     random: (Draw, Draw),
     /// The member that the client is connected to.
     member: MemberId,
-    /// The member whose redirect the client has followed. Cleared once a request is served.
-    redirected_by: Option<MemberId>,
+    rotation: Rotation,
     process: Process,
     /// How many times the client has started.
     starts: u64,
@@ -92,7 +93,7 @@ impl Client {
             clock: Clock::new(links.span(0, 86_400), links.rate(bound_ppm)),
             member: links.member(scenario.members),
             random: (stream("client"), links),
-            redirected_by: None,
+            rotation: Rotation::default(),
             process: Process::Down,
             starts: 0,
             connected_in: None,
@@ -240,18 +241,14 @@ impl Client {
 
     /// Records that the client's member has served a request.
     pub(crate) fn served(&mut self) {
-        self.redirected_by = None;
+        self.rotation = Rotation::default();
     }
 
-    /// Follows one redirect, and if that fails goes on from the member that gave it. Otherwise an isolated member's stale
-    /// redirect could keep the client from ever reaching the others. Returns whether its member has changed.
+    /// Moves on to the next member of the rotation. Returns whether its member has changed.
     pub(crate) fn reconnect(&mut self, to: Option<MemberId>, machines: &Machines) -> bool {
-        let next = match (self.redirected_by.take(), to) {
-            (None, Some(_)) => {
-                self.redirected_by = Some(self.member);
-                to
-            }
-            (from, _) => machines.next_up(from.unwrap_or(self.member)),
+        let next = match self.rotation.handle_failure(self.member, to) {
+            Whom::After(last) => machines.next_up(last),
+            Whom::Member(_) | Whom::Leader => to,
         };
         next.is_some_and(|next| std::mem::replace(&mut self.member, next) != next)
     }

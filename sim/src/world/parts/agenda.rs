@@ -25,6 +25,8 @@ pub(crate) type Slot = (Duration, u64);
 /// What a timer triggers.
 #[derive(Debug)]
 pub(crate) enum Due {
+    /// The world looks for the first primary, at this time.
+    FirstPrimary(Duration),
     Step(usize),
     Expect(usize),
     HerdClient(usize),
@@ -34,6 +36,8 @@ pub(crate) enum Due {
     Timeout(u64),
     /// The member's paused process resumes, if it still has this number.
     Resume(MemberId, u64),
+    /// The downtime ends that began with the exit of the member's process of this number.
+    Restart(MemberId, u64),
     /// The lasting fault of this step is over.
     FaultEnds(usize),
     /// A delayed message is sent on.

@@ -51,7 +51,7 @@ impl Failures {
         subjects: Vec<Subject>,
         progress: Progress<'_>,
     ) {
-        if self.unmet.is_none() {
+        if self.unmet.as_ref().is_none_or(|(first, _)| at < first.at) {
             self.unmet = Some(self.found(at, None, subjects, progress));
         }
     }

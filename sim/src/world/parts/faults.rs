@@ -17,8 +17,8 @@ pub(crate) struct Faults {
     injectors: Vec<RunningInjector>,
     /// How often each fault was injected and how often it had an effect, by the fault's name.
     counts: BTreeMap<&'static str, FaultCount>,
-    /// The report's lines for faults that had no effect.
-    without_effect: Vec<String>,
+    /// The report's lines for faults that had no effect, each with its step.
+    without_effect: Vec<(Option<usize>, String)>,
     /// The members that campaign because of a step, until they win or lose.
     candidates: BTreeSet<MemberId>,
 }
@@ -30,8 +30,7 @@ pub(crate) struct RunningInjector {
     member: MemberId,
     until: Duration,
     actions: usize,
-    /// The injector's line in `without_effect`, until it has an effect.
-    no_effect: Option<String>,
+    had_effect: bool,
     injector: Box<dyn Injector>,
 }
 
@@ -49,12 +48,12 @@ impl Faults {
         &self.counts
     }
 
-    pub(crate) fn without_effect(&self) -> &[String] {
+    pub(crate) fn without_effect(&self) -> &[(Option<usize>, String)] {
         &self.without_effect
     }
 
-    pub(crate) fn had_no_effect(&mut self, line: String) {
-        self.without_effect.push(line);
+    pub(crate) fn had_no_effect(&mut self, step: Option<usize>, line: String) {
+        self.without_effect.push((step, line));
     }
 
     pub(crate) fn count_injected(&mut self, kind: FaultKind, times: u64) {
@@ -114,23 +113,27 @@ impl Faults {
         until: Duration,
         no_effect: String,
     ) {
-        let no_effect = Some(no_effect);
-        self.count_operation(name, no_effect.clone());
+        self.count_operation(step, name, Some(no_effect));
         self.injectors.push(RunningInjector {
             step,
             name,
             member,
             until,
             actions: 0,
-            no_effect,
+            had_effect: false,
             injector,
         });
     }
 
-    pub(crate) fn count_operation(&mut self, name: &'static str, no_effect: Option<String>) {
+    pub(crate) fn count_operation(
+        &mut self,
+        step: usize,
+        name: &'static str,
+        no_effect: Option<String>,
+    ) {
         self.count(name).ordered += 1;
         self.count(name).effective += u64::from(no_effect.is_none());
-        self.without_effect.extend(no_effect);
+        self.without_effect.extend(no_effect.map(|line| (Some(step), line)));
     }
 
     pub(crate) fn has_injectors(&self) -> bool {
@@ -148,9 +151,9 @@ impl Faults {
     }
 
     pub(crate) fn injector_had_effect(&mut self, running: &mut RunningInjector) {
-        if let Some(line) = running.no_effect.take() {
+        if !std::mem::replace(&mut running.had_effect, true) {
             self.count(running.name).effective += 1;
-            self.without_effect.retain(|other| *other != line);
+            self.without_effect.retain(|(step, _)| *step != Some(running.step));
         }
     }
 

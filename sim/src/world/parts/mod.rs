@@ -15,6 +15,7 @@ pub(super) mod observers;
 pub(super) mod pipe;
 pub(super) mod process;
 mod random;
+pub(super) mod roles;
 pub(super) mod run;
 pub(super) mod steps;
 pub(super) mod storage;

@@ -13,8 +13,9 @@ use crate::record::coverage::Coverage;
 use crate::record::events::{Detail, EventLog, Seen};
 use crate::record::evidence::Context;
 use crate::record::evidence::conditions::Leaderless;
+use crate::record::fulfilment::{Fulfilment, Miss};
 use crate::record::recorder::{Recorder, WithRole};
-use crate::record::report::{Panic, Report, Unmet};
+use crate::record::report::{Panic, Report};
 use crate::record::tag::Tag;
 use crate::record::trace::Line;
 use crate::scenario::{PartName, Script};
@@ -29,7 +30,6 @@ pub(crate) struct Observers {
     /// What the members' hosts do not show.
     unseen: BTreeSet<Unseen>,
     acknowledged: u64,
-    unmet: Vec<Unmet>,
     panic: Option<Panic>,
     failures: Failures,
 }
@@ -66,7 +66,6 @@ impl Observers {
             // Both count as unseen until a host shows them.
             unseen: BTreeSet::from([Unseen::Inside, Unseen::Log]),
             acknowledged: 0,
-            unmet: Vec::new(),
             panic: None,
             failures: Failures::default(),
         }
@@ -218,10 +217,15 @@ impl Observers {
         self.acknowledged += 1;
     }
 
-    pub(crate) fn add_unmet(&mut self, unmet: Unmet, mut subjects: Vec<Subject>) {
-        subjects.extend(unmet.lease.map(Subject::Lease));
-        self.failures.add_unmet(unmet.at, subjects, (&self.recorder.trace().steps, None));
-        self.unmet.push(unmet);
+    pub(crate) fn fulfilment_mut(&mut self) -> &mut Fulfilment {
+        &mut self.recorder.trace_mut().fulfilment
+    }
+
+    pub(crate) fn add_miss(&mut self, miss: Miss, mut subjects: Vec<Subject>) {
+        subjects.extend(miss.lease.map(Subject::Lease));
+        self.failures.add_unmet(miss.at, subjects, (&self.recorder.trace().steps, None));
+        let missed = &mut self.fulfilment_mut().missed;
+        missed.insert(missed.partition_point(|earlier| earlier.at <= miss.at), miss);
     }
 
     pub(crate) fn has_panic(&self) -> bool {
@@ -254,7 +258,7 @@ impl Observers {
             virtual_time,
             violations: violations.iter().map(Into::into).collect(),
             deviation: deviation.as_ref().map(Into::into),
-            unmet: self.unmet.clone(),
+            unmet: self.recorder.trace().fulfilment.missed.iter().map(Into::into).collect(),
             without_effect: Vec::new(),
             faults: BTreeMap::new(),
             acknowledged: self.acknowledged,

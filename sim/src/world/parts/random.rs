@@ -3,7 +3,7 @@
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
 
-/// Changing these numbers changes what each seed does. Stream 7 draws the `[deployment]`.
+/// Changing these numbers changes what each seed does. Stream 7 draws the `[deployment]`, and stream 8 the ranges.
 #[derive(Clone, Copy)]
 pub(super) enum Stream {
     Raft = 1,
@@ -12,6 +12,7 @@ pub(super) enum Stream {
     Network = 4,
     Logs = 5,
     Stores = 6,
+    Roles = 9,
 }
 
 impl Stream {

@@ -7,8 +7,9 @@ use lessor::{LeaseId, MemberId, Request, RequestError, Response};
 
 use super::calls::Origin;
 use crate::env::lessee::{self, Whom};
-use crate::record::report::Unmet;
+use crate::env::rotation::Rotation;
 use crate::scenario::operation::Operation;
+use crate::scenario::variables::Variables;
 use crate::scenario::{AnswerKind, Fault, Injection, Instruction, Script, ScriptStep};
 
 pub(crate) struct Steps {
@@ -18,7 +19,11 @@ pub(crate) struct Steps {
     original: usize,
     /// How many added steps have not run.
     pending: usize,
-    /// The last response to each request.
+    /// The steps of the file that have started.
+    started: Vec<usize>,
+    /// The steps whose downtime begins when their member's process exits.
+    downtimes: Vec<(MemberId, usize)>,
+    /// The last response to each request whose expected answer is still to be checked.
     answers: BTreeMap<usize, AnswerKind>,
     /// The requests that have a timeout, and are retried until they are served.
     retries: BTreeMap<usize, Retry>,
@@ -26,6 +31,7 @@ pub(crate) struct Steps {
 
 struct Retry {
     target: Whom,
+    rotation: Rotation,
     timeouts: u32,
 }
 
@@ -42,7 +48,19 @@ impl Steps {
     pub(crate) fn new(scenario: &Script) -> Self {
         let all = scenario.steps.clone();
         let original = scenario.steps.len();
-        Self { all, original, pending: 0, answers: BTreeMap::new(), retries: BTreeMap::new() }
+        let expects = |step: &usize| {
+            matches!(all[*step].action, Instruction::Request { expected: Some(_), .. })
+        };
+        let answers = (0..original).filter(expects).map(|step| (step, AnswerKind::None)).collect();
+        Self {
+            all,
+            original,
+            pending: 0,
+            started: Vec::new(),
+            downtimes: Vec::new(),
+            answers,
+            retries: BTreeMap::new(),
+        }
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -70,7 +88,7 @@ impl Steps {
         parent: usize,
         action: Instruction,
     ) -> Option<usize> {
-        let step = ScriptStep { at: now, line: self.all[parent].line, action };
+        let step = ScriptStep::new(now, self.all[parent].line, action);
         let is_valid = match &step.action {
             Instruction::Fault(fault) => {
                 !step.is_join()
@@ -102,6 +120,8 @@ impl Steps {
             if !allows_faults {
                 return None;
             }
+        } else if self.all[step].line > 0 {
+            self.started.push(step);
         }
         Some(match action {
             Instruction::Fault(fault) => Task::Fault(fault.clone()),
@@ -110,7 +130,8 @@ impl Steps {
             Instruction::Request { member, timeout, .. } => {
                 if timeout.is_some() {
                     let target = member.map_or(Whom::Leader, Whom::Member);
-                    self.retries.insert(step, Retry { target, timeouts: 0 });
+                    self.retries
+                        .insert(step, Retry { target, rotation: Rotation::default(), timeouts: 0 });
                 }
                 Task::Request(*member)
             }
@@ -148,34 +169,63 @@ impl Steps {
         member: MemberId,
         response: &Result<Response, RequestError>,
     ) -> bool {
-        self.answers.insert(step, AnswerKind::of(response));
+        self.answers.entry(step).and_modify(|last| *last = AnswerKind::of(response));
         let Some(retry) = self.retries.get_mut(&step) else { return false };
-        retry.target = Whom::told(member, response);
+        retry.target = retry.rotation.handle_response(member, response);
         true
     }
 
     pub(crate) fn handle_timeout(&mut self, step: usize, member: MemberId) {
-        self.answers.insert(step, AnswerKind::Unknown);
+        self.answers.entry(step).and_modify(|last| *last = AnswerKind::Unknown);
         if let Some(retry) = self.retries.get_mut(&step) {
-            *retry = Retry { target: Whom::After(member), timeouts: retry.timeouts + 1 };
+            retry.target = retry.rotation.handle_failure(member, None);
+            retry.timeouts += 1;
         }
     }
 
-    /// The responses that differ from what their steps expect, each with what was found.
-    pub(crate) fn unexpected_answers(&self, now: Duration) -> Vec<(String, Unmet)> {
-        let unexpected = |(number, step): (usize, &ScriptStep)| {
-            let Instruction::Request { request, expected: Some(expected), .. } = &step.action
-            else {
-                return None;
-            };
-            let answer = self.answers.get(&number).copied().unwrap_or(AnswerKind::None);
-            (answer != *expected).then(|| {
-                let found = format!("{request} was answered {}", answer.word());
-                let words = format!("{}: {found}, expected {}", step.location(), expected.word());
-                (found, Unmet { line: step.line, at: now, lease: request.lease(), words })
-            })
-        };
-        self.all.iter().enumerate().filter_map(unexpected).collect()
+    /// The steps whose expected answers are still to be checked.
+    pub(crate) fn unchecked_answers(&self) -> Vec<usize> {
+        self.answers.keys().copied().collect()
+    }
+
+    /// Returns a step's line, and its expected and last answer, if they are still to be compared.
+    pub(crate) fn take_answer(&mut self, step: usize) -> Option<(usize, AnswerKind, AnswerKind)> {
+        let last = self.answers.remove(&step)?;
+        let Instruction::Request { expected, .. } = self.all[step].action else { no_request() };
+        Some((self.all[step].line, expected?, last))
+    }
+
+    pub(crate) fn started(&self) -> impl Iterator<Item = (usize, &ScriptStep)> {
+        self.started.iter().map(|step| (*step, &self.all[*step]))
+    }
+
+    /// The variables and the action of a step that has placeholders.
+    pub(crate) fn unresolved(&self, step: usize) -> Option<(Variables, Instruction)> {
+        let ScriptStep { variables, action, .. } = &self.all[step];
+        (!variables.members.is_empty()).then(|| (variables.clone(), action.clone()))
+    }
+
+    pub(crate) fn set_action(&mut self, step: usize, action: Instruction) {
+        self.all[step].action = action;
+    }
+
+    /// Makes the step's downtime, if it has one, wait for the exit of its member.
+    pub(crate) fn arm_downtime(&mut self, step: usize) {
+        if let ScriptStep { action: Instruction::Fault(fault), downtime: Some(_), .. } =
+            &self.all[step]
+        {
+            self.downtimes.extend(fault.members().into_iter().map(|member| (member, step)));
+        }
+    }
+
+    /// Returns how long a member that has exited stays down. `armed` is the step of a crash that has yet to happen.
+    pub(crate) fn take_downtime(
+        &mut self,
+        member: MemberId,
+        armed: Option<usize>,
+    ) -> Option<Duration> {
+        let due = self.downtimes.extract_if(.., |(of, step)| *of == member && Some(*step) != armed);
+        due.filter_map(|(_, step)| Some(self.all[step].downtime?.0)).last()
     }
 
     /// The name of the client that uses a lease, unless several do.

@@ -4,37 +4,29 @@ use std::collections::BTreeMap;
 use std::fmt::{self, Display, Write as _};
 use std::path::{Component, Path, PathBuf};
 
-use super::Called;
-use super::fuzz::{KEPT, TIMELINE, directory, name_of, verdict_line};
+use super::failures::{Failures, KEPT, TIMELINE};
+use super::summary::{heading, totals};
 use crate::campaign::seeds::{Outcome, Tally};
+use crate::cli::Tool;
 use crate::judge::Situation;
 use crate::record::reach::Cell;
+use crate::record::report::Verdict;
 use crate::scenario::FaultKind;
 use strum::VariantArray as _;
 
-/// Puts its property's name before a fingerprint.
-type Label<'a> = dyn Fn(&str) -> String + 'a;
-
-/// Renders the page. Links to the failures' timelines are relative to `path`.
-pub(super) fn campaign_page(
-    called: &Called,
-    label: &Label<'_>,
-    tally: &Tally,
-    path: &Path,
-) -> String {
-    let verdict = tally.verdict().word();
-    let line = verdict_line(tally);
-    let line = line.trim().split_once(": ").map_or(line.as_str(), |(_, rest)| rest);
-    let class = if verdict == "clean" { "good" } else { "bad" };
+/// Renders the page. `sections` is the HTML that precedes the statistics.
+pub(super) fn render(tool: &Tool, verdict: Verdict, tally: &Tally, sections: &str) -> String {
+    let class = if verdict == Verdict::Clean { "good" } else { "bad" };
+    let verdict = heading(verdict, tally).word;
     let mut page = format!(
         "<!doctype html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n\
          <title>campaign: {verdict}</title>\n<meta name=\"viewport\" content=\"width=device-width\">\n\
          <meta http-equiv=\"Content-Security-Policy\" content=\"default-src 'none'; style-src 'unsafe-inline'\">\n\
          <style>{STYLE}</style>\n</head>\n<body>\n\
          <h1><span class=\"{class}\">{verdict}</span> {}</h1>\n",
-        escaped(line),
+        escaped(&totals(tally)),
     );
-    failures(&mut page, called, label, tally, path);
+    page.push_str(sections);
     growth(&mut page, tally);
     let faults = tally.faults.iter().map(|(kind, injected)| {
         let words = format!("{} of {}", injected.effective, injected.ordered);
@@ -42,7 +34,7 @@ pub(super) fn campaign_page(
     });
     bars(&mut page, "Effective faults, of those injected", faults);
     counts(&mut page, "Marks, the rarest first (logarithmic scale)", &tally.marks);
-    let checks = tally.judged.iter().map(|(id, count)| (label(id), *count)).collect();
+    let checks = tally.judged.iter().map(|(id, count)| (tool.label(id), *count)).collect();
     counts(&mut page, "Checks per property (logarithmic scale)", &checks);
     matrix(&mut page, tally);
     let mut slowest: Vec<&Outcome> = tally.seeds.iter().collect();
@@ -61,20 +53,31 @@ pub(super) fn campaign_page(
     page
 }
 
-fn failures(page: &mut String, called: &Called, label: &Label<'_>, tally: &Tally, path: &Path) {
+/// Renders a section of plain text.
+pub(super) fn section(title: &str, text: &str) -> String {
+    format!("<h2>{}</h2>\n<pre>{}</pre>\n", escaped(title), escaped(text))
+}
+
+/// Renders the failures. Links to their timelines are relative to `path`.
+pub(super) fn failures(saved: &Failures<'_>, tally: &Tally, path: &Path) -> String {
     let failures = tally.failures();
     if failures.is_empty() {
-        return;
+        return String::new();
     }
-    page.push_str("<h2>Failures</h2>\n");
+    let mut page = "<h2>Failures</h2>\n".to_owned();
     for (fingerprint, outcomes) in failures {
         let first = outcomes[0];
         let link = |(number, outcome): (usize, &&Outcome)| {
             if number >= KEPT {
                 return outcome.seed.to_string();
             }
-            let picture = from(path, &directory(outcome).join(TIMELINE)).display().to_string();
-            format!("<a href=\"{}\">{}</a>", escaped(&picture), outcome.seed)
+            let picture =
+                from(path, &saved.directory(outcome).join(TIMELINE)).display().to_string();
+            format!(
+                "<a href=\"{}\">{}</a>",
+                escaped(&picture.replace('%', "%25").replace('#', "%23").replace('?', "%3F")),
+                outcome.seed
+            )
         };
         let seeds: Vec<_> = outcomes.iter().enumerate().take(LISTED).map(link).collect();
         let more = match outcomes.len().saturating_sub(LISTED) {
@@ -87,15 +90,16 @@ fn failures(page: &mut String, called: &Called, label: &Label<'_>, tally: &Tally
             "<section><h3>{} in {} of {} seeds</h3>\n<p>{}</p>\n\
              <p>seeds {}{more}; the first ones have a timeline</p>\n\
              <pre>{command} replay {name}\n{command} shrink {name}\n{command} why {name}</pre></section>\n",
-            escaped(&label(fingerprint)),
+            escaped(&saved.tool.label(fingerprint)),
             outcomes.len(),
             tally.seeds.len(),
             escaped(first.findings.first().map_or("", String::as_str)),
             seeds.join(", "),
-            name = escaped(&name_of(called, first)),
-            command = escaped(&called.command).to_string(),
+            name = escaped(&saved.argument(first)),
+            command = escaped(&saved.tool.called.command).to_string(),
         );
     }
+    page
 }
 
 /// Plots the number of marks reached against the number of seeds.
@@ -212,7 +216,7 @@ fn escaped(text: &str) -> impl Display {
 
 /// The number of seeds listed per fingerprint.
 const LISTED: usize = 20;
-const STYLE: &str = include_str!("campaign_page.css");
+const STYLE: &str = include_str!("page.css");
 
 #[cfg(test)]
 mod tests {
@@ -244,10 +248,12 @@ mod tests {
 
     #[test]
     fn page_lists_failures_offline() {
-        let mut called =
-            Called { command: "cargo sim".to_owned(), debug_command: None, arguments: Vec::new() };
-        let label = |id: &str| format!("TTL guarantee ({id})");
-        let page = campaign_page(&called, &label, &tally(), Path::new("reports/today/page.html"));
+        let page_of = |tool: &Tool, path: &str| {
+            let sections = failures(&Failures::new(tool, None), &tally(), Path::new(path));
+            render(tool, Verdict::Safety, &tally(), &sections)
+        };
+        let tool = Tool::of(crate::host::Testbed::new().called("cargo sim"));
+        let page = page_of(&tool, "reports/today/page.html");
         for part in [
             "TTL guarantee (S2) in 1 of 3 seeds",
             "timeline.html\">5</a>; the",
@@ -261,8 +267,7 @@ mod tests {
             assert!(page.contains(part), "{part} is not in {page}");
         }
         assert!(!page.contains("http:") && !page.contains("<script"));
-        called.arguments = ["--log", "raft"].map(ToOwned::to_owned).to_vec();
-        let page = campaign_page(&called, &label, &tally(), Path::new("page.html"));
+        let page = page_of(&tool.with_log("raft").unwrap(), "page.html");
         assert!(page.contains("cargo sim replay 5 --log raft\n"), "{page}");
     }
 

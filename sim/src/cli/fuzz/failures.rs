@@ -1,0 +1,189 @@
+//! Saves and describes the failures of a campaign.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write as _;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use crate::campaign::seeds::{Outcome, Tally, scenario_of};
+use crate::cli::Tool;
+use crate::cli::output::{Heading, count, next_steps, print_error, to_paste};
+use crate::host::Job;
+use crate::model::shell::quote_path;
+use crate::record::evidence::Evidence;
+use crate::record::picture::timeline;
+use crate::record::report::{Report, Verdict};
+use crate::scenario::Script;
+
+pub(crate) struct Failures<'a> {
+    pub(super) tool: &'a Tool,
+    /// The scenario that each seed runs, unless the seeds generate theirs.
+    pub(super) file: Option<&'a Script>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The number of failures, by fingerprint.
+    counts: BTreeMap<String, usize>,
+    /// The mutated scenarios that have failed, by seed.
+    mutated: BTreeMap<u64, Script>,
+    /// The seeds that this campaign has saved. An existing directory may be that of another campaign.
+    saved: BTreeSet<u64>,
+}
+
+impl<'a> Failures<'a> {
+    pub(crate) fn new(tool: &'a Tool, file: Option<&'a Script>) -> Self {
+        Self { tool, file, state: Mutex::default() }
+    }
+
+    /// Saves the first few failures of each kind, and returns a message for the very first.
+    pub(super) fn add(&self, outcome: &Outcome, scenario: &Script) -> Option<String> {
+        let Outcome { seed, fingerprint, .. } = outcome;
+        if fingerprint.is_empty() {
+            return None;
+        }
+        let mut state = self.state();
+        state.mutated.extend(outcome.guided.then(|| (*seed, scenario.clone())));
+        let number =
+            *state.counts.entry(fingerprint.clone()).and_modify(|it| *it += 1).or_insert(1);
+        drop(state);
+        if number <= KEPT {
+            self.save(outcome);
+        }
+        (number == 1).then(|| {
+            format!(
+                "{}: {}seed {seed}: {}\n  reproduce with: {} replay {}\n  saved in: {}\n  timeline: {}",
+                Heading::new(verdict_of(outcome), [fingerprint]).word,
+                self.file.map(|file| format!("{}, ", file.name)).unwrap_or_default(),
+                outcome.findings.first().unwrap_or(fingerprint),
+                self.tool.called.command,
+                self.argument(outcome),
+                self.directory(outcome).display(),
+                self.directory(outcome).join(TIMELINE).display(),
+            )
+        })
+    }
+
+    /// Saves the failures that a summary or a page refers to.
+    pub(super) fn save_shortest(&self, tally: &Tally) {
+        for outcomes in tally.failures().into_values() {
+            outcomes.into_iter().take(KEPT).for_each(|outcome| self.save(outcome));
+        }
+    }
+
+    /// Saves what is needed to inspect a failure, and to replay it after the generator has changed.
+    pub(super) fn save(&self, outcome: &Outcome) {
+        if self.state().saved.insert(outcome.seed) {
+            let scenario = &self.scenario(outcome.seed);
+            let run = |job| self.tool.testbed.run(scenario, job);
+            let first = run(Job::Plain);
+            keep(
+                &self.directory(outcome),
+                scenario,
+                &run(Job::Focus(&first)),
+                &run(Job::Explain(&first)),
+            );
+        }
+    }
+
+    /// The directory in which a failure is saved.
+    pub(super) fn directory(&self, outcome: &Outcome) -> PathBuf {
+        let of_file = self.file.map(|file| format!("{}-on-{}", file.name, file.log_name));
+        let mut directory = PathBuf::from(FAILURES);
+        directory.extend(of_file);
+        directory.join(&outcome.fingerprint).join(format!("seed-{}", outcome.seed))
+    }
+
+    /// The argument that replays an outcome: its seed if that generates the scenario, or else its saved file.
+    pub(super) fn argument(&self, outcome: &Outcome) -> String {
+        if self.is_generated(outcome) {
+            self.tool.called.seed(outcome.seed)
+        } else {
+            self.saved_file(outcome)
+        }
+    }
+
+    /// Describes each kind of failure by its shortest run, with the evidence and the next commands.
+    pub(super) fn describe(&self, tally: &Tally) -> String {
+        let Self { tool, .. } = self;
+        let mut text = String::new();
+        for (fingerprint, outcomes) in tally.failures() {
+            let first = outcomes[0];
+            let seeds =
+                Vec::from_iter(outcomes.iter().take(8).map(|it| it.seed.to_string())).join(", ");
+            let all = count(outcomes.len(), "seed", "seeds");
+            let _ = writeln!(
+                text,
+                "{} in {all}: {seeds}",
+                tool.headline(verdict_of(first), fingerprint)
+            );
+            for finding in first.findings.iter().take(5) {
+                let _ = writeln!(text, "  {finding}");
+            }
+            let scenario = &self.scenario(first.seed);
+            let explained =
+                tool.testbed.run(scenario, Job::Explain(&tool.testbed.run(scenario, Job::Plain)));
+            text.push_str(&Evidence::of(&explained).to_text("  | "));
+            let command = &tool.called.command;
+            let name = self.argument(first);
+            let saved = self.saved_file(first);
+            let _ =
+                writeln!(text, "  # timeline: {}", self.directory(first).join(TIMELINE).display());
+            text.push_str(&to_paste("reproduce it", &format!("{command} replay {name}")));
+            if tool.verbose && self.is_generated(first) {
+                let again = format!("{command} replay {saved}");
+                text.push_str(&to_paste("the same, if the generator has changed", &again));
+            }
+            let _ = writeln!(text, "{}", next_steps(tool, &name, &saved));
+        }
+        text
+    }
+
+    fn is_generated(&self, outcome: &Outcome) -> bool {
+        !outcome.guided && self.file.is_none()
+    }
+
+    fn saved_file(&self, outcome: &Outcome) -> String {
+        quote_path(self.directory(outcome).join(SCENARIO))
+    }
+
+    fn scenario(&self, seed: u64) -> Script {
+        let mutated = self.state().mutated.get(&seed).cloned();
+        mutated.unwrap_or_else(|| scenario_of(&self.tool.testbed, self.file, seed))
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn verdict_of(outcome: &Outcome) -> Verdict {
+    Verdict::of_word(&outcome.verdict).unwrap_or(Verdict::Testbed)
+}
+
+/// Writes a failed run's scenario, the trace of `report` and the timeline of `explained` to a directory. Returns whether
+/// that succeeded.
+pub(crate) fn keep(
+    directory: &Path,
+    scenario: &Script,
+    report: &Report,
+    explained: &Report,
+) -> bool {
+    let written = std::fs::create_dir_all(directory)
+        .and_then(|()| std::fs::write(directory.join(SCENARIO), scenario.to_toml()))
+        .and_then(|()| std::fs::write(directory.join("trace.txt"), report.trace.to_string()))
+        .and_then(|()| std::fs::write(directory.join(TIMELINE), timeline(explained, &[])));
+    if let Err(error) = &written {
+        print_error(&format!("{}: cannot save the failure: {error}", directory.display()));
+    }
+    written.is_ok()
+}
+
+/// The number of seeds saved per fingerprint.
+pub(crate) const KEPT: usize = 4;
+pub(super) const FAILURES: &str = "target/sim/failures";
+/// The file name of a saved failure's scenario.
+pub(crate) const SCENARIO: &str = "scenario.toml";
+/// The file name of a saved failure's timeline.
+pub(crate) const TIMELINE: &str = "timeline.html";

@@ -1,0 +1,204 @@
+//! `cargo sim fuzz FILE|DIR`: a campaign over the seeds of each scenario file.
+
+use std::collections::BTreeSet;
+use std::fmt::Write as _;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
+
+use super::summary::{basis_line, details, heading, totals};
+use super::{Failures, FuzzArgs, NO_SEED, describe, page, search};
+use crate::campaign::files::{
+    ExpectationCount, FileCampaign, FileTally, SCHEMA, Skipped, StepCount,
+};
+use crate::campaign::seeds::{Ended, Plan};
+use crate::cli::Tool;
+use crate::cli::input::{find, load};
+use crate::cli::interrupt::Interrupt;
+use crate::cli::output::{INTERRUPTED, NOTHING_RAN, Target, count, print, print_error};
+use crate::cli::progress::Progress;
+use crate::scenario::{Origin, PartName, Script};
+
+/// Runs the campaign, and returns the exit code.
+pub(super) fn run(
+    tool: &Tool,
+    args: &FuzzArgs,
+    mut plan: Plan,
+    json: Target,
+    html: Target,
+) -> Result<u8, u8> {
+    let (mut campaign, scripts) = prepare(tool, &args.paths)?;
+    if scripts.is_empty() {
+        print_error(&format!("no file can run on this log\n{}", skipped(&campaign).trim_end()));
+        return Err(NOTHING_RAN);
+    }
+    let interrupt = Interrupt::listen("waiting for the seeds in progress");
+    print_error(&format!("{}: {}", count(scripts.len(), "file", "files"), describe(&plan)));
+    let files = u32::try_from(scripts.len()).unwrap_or(u32::MAX);
+    plan.time = plan.time.map(|time| time / files);
+    let total = plan.seeds.map(|seeds| seeds.div_ceil(plan.shard.1).saturating_mul(files.into()));
+    let progress = Progress::begin("seeds", total, &interrupt);
+    let failures = Vec::from_iter(scripts.iter().map(|script| Failures::new(tool, Some(script))));
+    for (file, failures) in campaign.files.iter_mut().zip(&failures) {
+        let counts = Mutex::new(&mut *file);
+        let each = |report: &_| counts.lock().unwrap_or_else(PoisonError::into_inner).count(report);
+        file.tally = search(&plan, failures, &interrupt, &progress, &each);
+    }
+    drop(progress);
+    let code = show(tool, &campaign, &failures, json);
+    Ok(args
+        .html
+        .as_ref()
+        .map_or(code, |path| html.write(code, &render(tool, &campaign, &failures, path))))
+}
+
+/// Loads the files, and moves each to the selected log or skips it. Reports every invalid file.
+fn prepare(tool: &Tool, paths: &[PathBuf]) -> Result<(FileCampaign, Vec<Script>), u8> {
+    let paths = find(paths)?;
+    let loaded = Vec::from_iter(paths.iter().map(|path| load(tool, path)));
+    let mut campaign = FileCampaign { schema: SCHEMA, files: Vec::new(), skipped: Vec::new() };
+    let mut scripts = Vec::new();
+    let mut names = BTreeSet::new();
+    for (path, original) in paths.iter().zip(loaded) {
+        let original = original?;
+        let file = path.display().to_string();
+        let own = &original.log_name;
+        match original.moved_to(tool.log.as_ref().unwrap_or(own)) {
+            Err(why) => campaign
+                .skipped
+                .push(Skipped { file, reason: format!("needs the log {own}: {why}") }),
+            Ok(mut script) => {
+                if script.log_name != *own && *own == PartName::MODELLED && !script.may_miss {
+                    note_assumptions(&file, &script);
+                }
+                while !names.insert(script.name.clone()) {
+                    script.name = format!("{}-{}", script.name, names.len() + 1);
+                }
+                campaign.files.push(FileTally::new(file, &script));
+                scripts.push(script);
+            }
+        }
+    }
+    Ok((campaign, scripts))
+}
+
+/// Warns if a file may rely on the modelled log, on which member 1 leads from the start.
+fn note_assumptions(file: &str, script: &Script) {
+    let log = &script.log_name;
+    if script.times_from == Origin::Start && *log != PartName::LOCAL {
+        print_error(&format!(
+            "note: {file}: on {log} the first election takes time; to wait for it, add times_from = \"first-primary\""
+        ));
+    }
+    let mut steps =
+        script.steps.iter().filter(|step| step.variables.members.is_empty() && script.members > 1);
+    if let Some(step) = steps.find(|step| !step.action.clone().members_mut().is_empty()) {
+        print_error(&format!(
+            "note: {file}:{}: on {log} any member may lead; if the role matters, write \"leader\" or \"follower\"",
+            step.line
+        ));
+    }
+}
+
+/// Saves the failures, writes the JSON and prints the summary. Returns the exit code.
+pub(crate) fn show(
+    tool: &Tool,
+    campaign: &FileCampaign,
+    failures: &[Failures<'_>],
+    json: Target,
+) -> u8 {
+    let total = campaign.total();
+    let code = if total.ended == Ended::Interrupted {
+        INTERRUPTED
+    } else if total.seeds.is_empty() {
+        print_error(NO_SEED);
+        NOTHING_RAN
+    } else {
+        campaign.verdict().code()
+    };
+    let mut text = details(tool, &total) + &skipped(campaign);
+    let mut described = String::new();
+    for (file, failures) in campaign.files.iter().zip(failures) {
+        failures.save_shortest(&file.tally);
+        if file.tally.seeds.is_empty() && total.ended == Ended::Interrupted {
+            continue;
+        }
+        described += &failures.describe(&file.tally);
+        let _ = writeln!(text, "{}: {}", heading(file.verdict(), &file.tally), title(file));
+        text += &counts(file, failures, tool.verbose || campaign.files.len() == 1);
+    }
+    let prints = json.leaves_stdout() && !total.seeds.is_empty();
+    let code = json.write_json(code, &serde_json::to_value(campaign).expect("its keys are text"));
+    if prints {
+        let files = count(campaign.files.len(), "file", "files");
+        let skipped = match campaign.skipped.len() {
+            0 => String::new(),
+            skipped => format!(" ({skipped} more skipped)"),
+        };
+        let verdict = heading(campaign.verdict(), &total);
+        print(&format!(
+            "{described}{text}{}{verdict}: {files}{skipped}, {}\n",
+            basis_line(tool, &total),
+            totals(&total)
+        ));
+    }
+    code
+}
+
+fn render(tool: &Tool, campaign: &FileCampaign, failures: &[Failures<'_>], path: &Path) -> String {
+    let mut sections = String::new();
+    for (file, failures) in campaign.files.iter().zip(failures) {
+        let title = format!("{}: {}", heading(file.verdict(), &file.tally).word, title(file));
+        sections += &page::section(&title, &counts(file, failures, true));
+        sections += &page::failures(failures, &file.tally, path);
+    }
+    if !campaign.skipped.is_empty() {
+        sections += &page::section("Skipped", &skipped(campaign));
+    }
+    page::render(tool, campaign.verdict(), &campaign.total(), &sections)
+}
+
+fn skipped(campaign: &FileCampaign) -> String {
+    campaign
+        .skipped
+        .iter()
+        .map(|Skipped { file, reason }| format!("skipped: {file} {reason}\n"))
+        .collect()
+}
+
+fn title(file: &FileTally) -> String {
+    format!("{} on {}, {}", file.file, file.log, count(file.tally.seeds.len(), "seed", "seeds"))
+}
+
+/// A line for each step and expectation; without `all`, only for those that fell short in some seed. Saves one seed
+/// that misses each expectation.
+fn counts(file: &FileTally, failures: &Failures<'_>, all: bool) -> String {
+    let seeds = file.tally.seeds.len();
+    let mut lines = String::new();
+    for StepCount { line, text, effective } in
+        file.steps.iter().filter(|it| all || it.effective < seeds)
+    {
+        let _ = writeln!(lines, "  line {line}: {text} took effect in {effective} of {seeds}");
+    }
+    for ExpectationCount { line, text, met, missed } in
+        file.expectations.iter().filter(|it| all || it.met < seeds)
+    {
+        let unchecked = match seeds.saturating_sub(met + missed.len()) {
+            0 => String::new(),
+            unchecked => format!(", and was not checked in {unchecked}"),
+        };
+        let outcomes = file.tally.seeds.iter().filter(|outcome| missed.contains(&outcome.seed));
+        let Some(shortest) = outcomes.min_by_key(|outcome| outcome.events) else {
+            let _ = writeln!(lines, "  line {line}: {text} was met in {met} of {seeds}{unchecked}");
+            continue;
+        };
+        failures.save(shortest);
+        let percent = missed.len() as f64 * 100.0 / seeds as f64;
+        let _ = writeln!(
+            lines,
+            "  line {line}: {text} was missed in {} of {seeds} ({percent:.1}%){unchecked}\n    for example in {}",
+            missed.len(),
+            failures.argument(shortest)
+        );
+    }
+    lines
+}

@@ -1,0 +1,118 @@
+//! Resolves what a scenario says in terms of roles: its members, and the start of its times.
+
+use std::time::Duration;
+
+use lessor::MemberId;
+
+use super::World;
+use super::parts::agenda::Due;
+use super::parts::roles::{Holders, Vacant};
+use super::parts::steps::Steps;
+use crate::judge::bound::Promise;
+use crate::model::text;
+use crate::scenario::variables::Variables;
+use crate::scenario::{Ending, Fault, Instruction, PartName};
+
+/// How often the world looks for the first primary.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+impl World {
+    /// Replaces the placeholders among `members`, and shows the result in the trace.
+    pub(super) fn resolve_members(
+        &mut self,
+        variables: &Variables,
+        members: Vec<&mut MemberId>,
+    ) -> Result<(), Vacant> {
+        if variables.members.is_empty() {
+            return Ok(());
+        }
+        let resolved = self.roles.resolve(variables, members, &self.holders());
+        self.note_role(resolved.as_ref().map_or_else(ToString::to_string, Clone::clone));
+        resolved.map(drop)
+    }
+
+    /// Resolves the members of a step that is due. Returns whether the step can run.
+    pub(super) fn resolve_step(&mut self, step: usize) -> bool {
+        let Some((variables, mut action)) = self.steps.unresolved(step) else { return true };
+        let resolved = self.resolve_members(&variables, action.all_members_mut());
+        if let Instruction::Fault(Fault::Partition { side, .. }) = &mut action {
+            side.sort_unstable();
+            side.dedup();
+        }
+        let mistake = || action.fault()?.mistake(self.scenario.members);
+        let Some(why) = resolved.err().map(|it| it.to_string()).or_else(mistake) else {
+            self.steps.set_action(step, action);
+            return true;
+        };
+        // A request that is never sent has no answer to check.
+        self.steps.take_answer(step);
+        action.fault().inspect(|fault| self.faults.count_injected(fault.kind(), fault.times()));
+        self.faults.had_no_effect(Some(step), format!("{}: {why}", self.steps.no_effect(step)));
+        false
+    }
+
+    /// Resolves the ending's `core`. If that gives no majority, all members heal.
+    pub(super) fn resolve_core(&mut self) {
+        let variables = std::mem::take(&mut self.scenario.core);
+        let is_open = |ending: &mut Ending| !variables.is_empty() && !ending.core.is_empty();
+        let Some(mut ending) = self.scenario.ending.take_if(is_open) else { return };
+        let resolved = self.resolve_members(&variables, ending.core.iter_mut().collect());
+        ending.core.sort_unstable();
+        ending.core.dedup();
+        if resolved.is_err() || 2 * ending.core.len() <= self.scenario.members.into() {
+            ending.core.clear();
+            self.faults
+                .had_no_effect(None, "`core` named no majority, so all members healed".to_owned());
+        }
+        self.scenario.ending = Some(ending);
+    }
+
+    /// Starts the scenario's times if there is a primary, or if one is overdue. `waited` is the time of this poll.
+    pub(super) fn await_first_primary(&mut self, waited: Duration) {
+        if self.holders().primary.is_none() {
+            if waited < self.health.bounds().of(Promise::Election) {
+                self.scenario.duration += POLL_INTERVAL;
+                self.agenda.plan(waited + POLL_INTERVAL, Due::FirstPrimary(waited + POLL_INTERVAL));
+                return;
+            }
+            let line = format!(
+                "`times_from` had no effect: no primary was seen within {}",
+                text::span(waited)
+            );
+            self.faults.had_no_effect(None, line);
+        }
+        self.note_role(format!("the scenario's times count from {}", text::moment(waited)));
+        self.observers.fulfilment_mut().origin = waited;
+        self.scenario.postpone(waited);
+        self.steps = Steps::new(&self.scenario);
+        self.plan_scenario();
+    }
+
+    pub(super) fn holders(&self) -> Holders {
+        let oracle = self.observers.oracle();
+        let has_tap = self.scenario.host == PartName::DRIVER || self.shows_state();
+        let running = Vec::from_iter(self.members().filter(|member| self.machines.is_up(*member)));
+        let leads = |member: &MemberId| match (oracle.uses_log(), has_tap) {
+            (true, _) => self.log.leader() == Some(*member),
+            (false, true) => oracle.is_primary(*member),
+            (false, false) => self.scenario.members == 1,
+        };
+        let leader = running.iter().copied().find(leads);
+        let follows = |member: &MemberId| {
+            Some(*member) != leader
+                && !oracle.is_primary(*member)
+                && self.deployment.voters().contains(member)
+        };
+        let mut followers = Vec::from_iter(running.iter().copied().filter(follows));
+        // A second fault for "follower" should not hit the one that the first has cut off or paused.
+        if let Some(leader) = leader.filter(|leader| self.can_lead(*leader)) {
+            followers.retain(|member| self.are_connected(leader, *member));
+        }
+        let primary = leader.filter(|leader| !has_tap || oracle.is_primary(*leader));
+        Holders { leader, primary, followers, running }
+    }
+
+    fn note_role(&mut self, words: String) {
+        self.observers.recorder_mut().record(self.run.now(), None, "role", words);
+    }
+}
