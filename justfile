@@ -76,13 +76,13 @@ fuzz-targets:
 torture rounds="200":
     STRICT_TIMING=1 TORTURE_ROUNDS={{ rounds }} cargo test --release --package lessor-raft --test it -- processes::torture --nocapture
 
-# `LESSOR_RAFT_RELEASED=$(hosts/raft/released member) just trials` runs them on release 0.1.4.
+# `LESSOR_RAFT_RELEASED=$(hosts/raft/released member) just trials` runs them on release 0.1.5.
 # runs the operational fault trials at full size, and reports times and memory (docs/reference/measurements.md)
 trials name="":
     STRICT_TIMING=1 TRIALS_FULL=1 cargo test --release --package lessor-raft --test it -- processes::trials::{{ name }} --nocapture --test-threads 1
 
-# tests a rolling upgrade of lessor-raft from a release, by default 0.1.4
-upgrade from="5fea8c3":
+# tests a rolling upgrade of lessor-raft from a release, by default 0.1.5
+upgrade from="d512dda":
     member=$(RELEASE={{ from }} hosts/raft/released member); STRICT_TIMING=1 LESSOR_RAFT_RELEASED=$member \
         cargo test --workspace --test it -- processes::upgrade --nocapture
 
@@ -95,7 +95,7 @@ bench *ARGS:
 bench-peers *ARGS:
     lessor/peers/run {{ ARGS }}
 
-# measures the throughput and failover time of lessor-raft, and compares it with release 0.1.4 (docs/reference/measurements.md)
+# measures the throughput and failover time of lessor-raft, and compares it with release 0.1.5 (docs/reference/measurements.md)
 bench-cluster:
     released=$(hosts/raft/released bench); RELEASED_BENCH=$released cargo bench --package lessor-raft --bench cluster
 
@@ -126,8 +126,8 @@ check-msrv:
 
 # Not in the gate: the tool and ten builds of rustdoc JSON take longer than the tests. The version is 0.x, so
 # `--release-type` keeps a version bump from excusing a break. lessor-etcd-sim needs protoc.
-# fails if a library crate has a breaking API change since the revision `since`, by default release 0.1.4
-semver since="5fea8c3":
+# fails if a library crate has a breaking API change since the revision `since`, by default release 0.1.5
+semver since="d512dda":
     @cargo semver-checks --version >/dev/null 2>&1 || { \
         echo "cargo-semver-checks is missing; run: cargo install --locked cargo-semver-checks@0.51.0" >&2; \
         exit 1; \

@@ -161,6 +161,7 @@ jobs:
       - run: just torture 200
       - run: just trials
       - run: just upgrade
+      - run: just upgrade 5fea8c3
       - run: just upgrade 3c44aca
       - run: just upgrade a143d00
       - run: FUZZ_CASES=10000000 cargo test --release --package lessor-raft --lib fuzz
