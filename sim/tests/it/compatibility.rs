@@ -24,7 +24,8 @@ const V0_1_1: Release = Release("e71565a");
 const V0_1_2: Release = Release("3478caa");
 const V0_1_3: Release = Release("3c44aca");
 const V0_1_4: Release = Release("5fea8c3");
-const RELEASES: [Release; 5] = [V0_1_0, V0_1_1, V0_1_2, V0_1_3, V0_1_4];
+const V0_1_5: Release = Release("d512dda");
+const RELEASES: [Release; 6] = [V0_1_0, V0_1_1, V0_1_2, V0_1_3, V0_1_4, V0_1_5];
 
 #[test]
 fn scenarios_load() {
@@ -36,6 +37,8 @@ fn scenarios_load() {
         load(release, "scenario-raft.toml");
     }
     load(V0_1_1, "scenario-1.toml");
+    load(V0_1_5, "scenario-late-commit.toml");
+    load(V0_1_5, "scenario-lose-lock.toml");
 }
 
 #[test]
@@ -63,7 +66,9 @@ fn seeds_are_saved_whole() {
 #[test]
 fn campaign_merges() {
     // The campaign of 0.1.1 has a liveness failure.
-    for (release, exit_code) in [(V0_1_0, 0), (V0_1_1, 3), (V0_1_2, 0), (V0_1_3, 0), (V0_1_4, 0)] {
+    for (release, exit_code) in
+        [(V0_1_0, 0), (V0_1_1, 3), (V0_1_2, 0), (V0_1_3, 0), (V0_1_4, 0), (V0_1_5, 0)]
+    {
         let merged = release.run(&["merge", "campaign.json", "--json", "-"], exit_code);
         assert_includes(&parse(&merged), &parse(&release.text("campaign.json")), "campaign");
     }
@@ -136,7 +141,7 @@ fn events_file_renders() {
 #[test]
 fn events_file_with_clients_renders() {
     let released =
-        [V0_1_1, V0_1_2, V0_1_3, V0_1_4].map(|release| release.unpack("events-2.jsonl.gz"));
+        [V0_1_1, V0_1_2, V0_1_3, V0_1_4, V0_1_5].map(|release| release.unpack("events-2.jsonl.gz"));
     let fields = |events: &str| -> BTreeSet<String> {
         let clients = events.lines().map(parse).filter(|event| event["k"] == "client");
         clients.flat_map(|event| event.as_object().unwrap().clone()).map(|(key, _)| key).collect()
@@ -154,20 +159,22 @@ fn events_file_with_clients_renders() {
 
 #[test]
 fn events_file_of_failed_run_renders() {
-    let events = V0_1_4.unpack("events-failed.jsonl.gz");
-    let lines = Vec::from_iter(events.lines().map(parse));
-    let finding = "line 17: at 25.000 lease 7 is present, which was not expected";
-    let header =
-        json!({ "schema": "lessor-sim/events@1", "verdict": "safety", "findings": [finding] });
-    assert_includes(&lines[0], &header, "header");
-    let unmet = lines.iter().find(|event| event["k"] == "expect").unwrap();
-    assert_includes(unmet, &json!({ "met": false, "lease": 7, "line": 17 }), "expect");
+    for (release, line) in [(V0_1_4, 17), (V0_1_5, 25)] {
+        let events = release.unpack("events-failed.jsonl.gz");
+        let lines = Vec::from_iter(events.lines().map(parse));
+        let finding = format!("line {line}: at 25.000 lease 7 is present, which was not expected");
+        let header =
+            json!({ "schema": "lessor-sim/events@1", "verdict": "safety", "findings": [finding] });
+        assert_includes(&lines[0], &header, "header");
+        let unmet = lines.iter().find(|event| event["k"] == "expect").unwrap();
+        assert_includes(unmet, &json!({ "met": false, "lease": 7, "line": line }), "expect");
 
-    assert_eq!(events_in(&picture(&events)), events);
-    let drawn = lanes(&events, View { columns: 100, from: None, to: None });
-    // The last is the time that the lease has left after the second promotion.
-    for part in [finding, "1 no longer leads term 1", "9976543210"] {
-        assert!(drawn.contains(part), "{part}: {drawn}");
+        assert_eq!(events_in(&picture(&events)), events);
+        let drawn = lanes(&events, View { columns: 100, from: None, to: None });
+        // The last is the time that the lease has left after the second promotion.
+        for part in [finding.as_str(), "1 no longer leads term 1", "9976543210"] {
+            assert!(drawn.contains(part), "{part}: {drawn}");
+        }
     }
 }
 

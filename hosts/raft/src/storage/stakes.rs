@@ -55,6 +55,10 @@ impl Stakes {
 
 #[cfg(test)]
 mod tests {
+    use std::fs::File;
+
+    use flate2::read::GzDecoder;
+
     use super::*;
 
     #[test]
@@ -62,5 +66,20 @@ mod tests {
         let stakes: Stakes = ROW.decode(include_bytes!("../../tests/fixtures/stakes-1")).unwrap();
         let without = [(2, Stake::Nothing), (3, Stake::Chosen)].into();
         assert_eq!(stakes, Stakes { start: 300, own: Stake::Writes, without });
+    }
+
+    #[test]
+    fn load_d512dda_stakes() {
+        for (name, start, own) in [
+            ("member-1", 1_709_060_172, Stake::Chosen),
+            ("member-2", 261_080_046, Stake::Chosen),
+            ("restored", 807_599_250, Stake::Writes),
+        ] {
+            let fixture = File::open(format!("tests/fixtures/d512dda/{name}.redb.gz")).unwrap();
+            let mut store = tempfile::NamedTempFile::new().unwrap();
+            std::io::copy(&mut GzDecoder::new(fixture), &mut store).unwrap();
+            let stakes = Stakes::load(&Database::open(store.path()).unwrap()).unwrap();
+            assert_eq!(stakes, Some(Stakes { start, own, without: BTreeMap::new() }), "{name}");
+        }
     }
 }

@@ -60,6 +60,10 @@ fn restore_released_stores_and_backups() {
         ("5fea8c3/member-2", true),
         ("5fea8c3/backup", false),
         ("5fea8c3/restored", true),
+        ("d512dda/member-1", true),
+        ("d512dda/member-2", true),
+        ("d512dda/backup", false),
+        ("d512dda/restored", true),
     ] {
         let directory = tempfile::tempdir().unwrap();
         let [source, path] = ["source", "store"].map(|name| directory.path().join(name));
@@ -82,10 +86,14 @@ fn restore_released_stores_and_backups() {
 /// A restore reads the released lineage, and adds the stores of the group that it leaves.
 #[test]
 fn restore_extends_released_lineage() {
-    let founders = [2_832_546_879, 3_160_097_237, 3_233_667_226];
-    for (name, founded_at, own_store) in
-        [("5fea8c3/backup", 16, None), ("5fea8c3/restored", 500, Some(3_308_485_225))]
-    {
+    let of_5fea8c3 = [2_832_546_879, 3_160_097_237, 3_233_667_226];
+    let of_d512dda = [261_080_046, 1_709_060_172, 2_529_724_615];
+    for (name, founders, founded_at, own_store) in [
+        ("5fea8c3/backup", of_5fea8c3, 16, None),
+        ("5fea8c3/restored", of_5fea8c3, 500, Some(3_308_485_225)),
+        ("d512dda/backup", of_d512dda, 16, None),
+        ("d512dda/restored", of_d512dda, 500, Some(807_599_250)),
+    ] {
         let directory = tempfile::tempdir().unwrap();
         let [source, path] = ["source", "store"].map(|name| directory.path().join(name));
         unpack(name, &source);

@@ -134,3 +134,26 @@ fn open_5fea8c3_store() {
     };
     assert_opens_whole(include_bytes!("../../fixtures/5fea8c3/store.redb.gz"), &expected);
 }
+
+#[test]
+fn open_d512dda_store() {
+    let lease = |number, ttl, remaining| LeaseRecord {
+        id: id(number),
+        ttl,
+        remaining: Some(Ttl::from_millis(remaining)),
+    };
+    let expected = Stored {
+        applied: LogIndex(12),
+        digest: Digest::from_u64(0x7aff_79a1_4b90_a429),
+        id_salt: 18_014_619_398_123_753_043,
+        snapshot: Snapshot {
+            leases: vec![
+                lease(-2, Ttl::from_secs(600), 597_997),
+                lease(1, Ttl::from_secs(3_600), 3_597_999),
+                lease(6_849_699_114_789_888_053, Ttl::MAX, 8_999_999_997_999),
+            ],
+            items: vec![("a".into(), id(1)), (Item::new(&b"lock\xff"[..]), id(-2))],
+        },
+    };
+    assert_opens_whole(include_bytes!("../../fixtures/d512dda/store.redb.gz"), &expected);
+}

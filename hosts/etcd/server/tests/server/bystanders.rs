@@ -207,6 +207,11 @@ async fn store_barred_by_5fea8c3() {
     resume_barred_store("5fea8c3").await;
 }
 
+#[tokio::test]
+async fn store_barred_by_d512dda() {
+    resume_barred_store("d512dda").await;
+}
+
 /// The fixture names the ports of its peers, so it must not run as a member of their group.
 async fn resume_barred_store(release: &str) {
     let mut server = member(2, &addresses(), "");

@@ -40,12 +40,20 @@ async fn open_killed_3c44aca_server() {
     assert_eq!(token, "1 west\n");
 }
 
-/// The member is a replacement, so its ID comes from the `member-id` file and not from its name.
 #[tokio::test]
 async fn open_killed_5fea8c3_server() {
+    open_killed_replacement("5fea8c3", 7_415_609_263_116_423_578, 5_299_636_133_152_853_093).await;
+}
+
+#[tokio::test]
+async fn open_killed_d512dda_server() {
+    open_killed_replacement("d512dda", 10_031_917_619_862_900_523, 4_733_591_481_726_416_673).await;
+}
+
+/// The member is a replacement, so its ID comes from the `member-id` file and not from its name.
+async fn open_killed_replacement(release: &str, cluster_id: u64, member_id: u64) {
     let files = ["cluster-token", "lessor.redb", "lessor.redb.journal", "member-id"];
-    let member_id = 5_299_636_133_152_853_093;
-    let server = open_killed_server("5fea8c3", &files, 7_415_609_263_116_423_578, member_id).await;
+    let server = open_killed_server(release, &files, cluster_id, member_id).await;
     let read = |name| std::fs::read_to_string(server.directory.path().join(name)).unwrap();
     assert_eq!(read("cluster-token"), "1 west\n");
     assert_eq!(read("member-id"), format!("1 {member_id} default\n"));
@@ -75,7 +83,7 @@ async fn open_killed_server(
 
 #[tokio::test]
 async fn restore_released_backups() {
-    for release in ["e71565a", "3478caa", "3c44aca", "5fea8c3"] {
+    for release in ["e71565a", "3478caa", "3c44aca", "5fea8c3", "d512dda"] {
         let mut server = server();
         let [backup, store] =
             ["backup", "lessor.redb"].map(|name| server.directory.path().join(name));
