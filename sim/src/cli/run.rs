@@ -210,7 +210,7 @@ fn summary(
             let explained = tool.testbed.run(scenario, Job::Explain(&report));
             text.push_str(&Evidence::of(&explained).to_text("  | "));
             let directory = Path::new(KEPT).join(&report.name);
-            if keep(&directory, scenario, &report, &explained) {
+            if keep(&directory.join(SCENARIO), scenario, &report, &explained) {
                 kept = quote_path(directory.join(SCENARIO));
                 picture = format!("  # timeline: {}\n", directory.join(TIMELINE).display());
             }

@@ -122,7 +122,10 @@ fn finish(
     found.story =
         format!("Shrunk from {}, which {fails}, from {from} to {to}:\n{finding}", scenario.name);
     IdleFaults::of(&again).add_to(&mut found.story);
-    let code = target.write(again.verdict().code(), &found.to_toml());
+    let text = found.to_toml();
+    let code = target.write(again.verdict().code(), &text);
+    // The findings must name the lines of the new file.
+    let found = Script::from_toml(output, &text).unwrap_or(found);
     let looks = output.with_extension("html");
     let explained = tool.testbed.run(&found, Job::Explain(&again));
     if let Err(error) = std::fs::write(&looks, timeline(&explained, &[])) {
@@ -137,10 +140,9 @@ fn finish(
     let command = &tool.called.command;
     let output = quote_path(output);
     print(&format!(
-        "{}\n  {}\n{}  # timeline: {}\n{}{}\
+        "{text}\n  {}\n{}  # timeline: {}\n{}{}\
          {}: {from} → {to}, {members}, {} s; {} candidates, {how}\n",
-        found.to_toml(),
-        again.findings().take(5).collect::<Vec<_>>().join("\n  "),
+        explained.findings().take(5).collect::<Vec<_>>().join("\n  "),
         Evidence::of(&explained).to_text("  | "),
         looks.display(),
         to_paste("reproduce it", &format!("{command} replay {output}")),

@@ -266,7 +266,8 @@ impl From<&Scenario> for Script {
         let deployment = Settings::of_seed(scenario.seed);
         let times_from = Origin::Start;
         let core = Variables::default();
-        let mut script = convert!(scenario, deployment, times_from, core);
+        let is_log_required = false;
+        let mut script = convert!(scenario, deployment, times_from, core, is_log_required);
         script.take_settings_from_steps();
         script
     }

@@ -69,6 +69,9 @@ impl Script {
         if *log == self.log_name {
             return Ok(self.clone());
         }
+        if self.is_log_required {
+            return Err("its [log] is `required`".to_owned());
+        }
         if *log == PartName::LOCAL && self.members > 1 {
             return Err(format!("it has {} members", self.members));
         }

@@ -73,6 +73,7 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<Script, ScenarioError> {
         log: delays(&log),
         upkeep: checker.upkeep(&log).map_err(diagnostic)?,
         log_name: log.name.unwrap_or(PartName::MODELLED),
+        is_log_required: log.required,
         disks: disks(&file.disk),
         network: network(&file.network).map_err(diagnostic)?,
         clocks: checker.clocks(&file.clocks, &file.clock).map_err(diagnostic)?,

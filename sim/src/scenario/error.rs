@@ -163,7 +163,7 @@ fn example(field: &str) -> String {
     let example = match field {
         "schema" => return SCHEMA.to_string(),
         "duration" => "\"60s\"",
-        "at" | "start" | "ttl" | "for" => "\"10s\"",
+        "at" | "start" | "ttl" | "for" | "lasts" | "by" | "every" | "down" | "up" => "\"10s\"",
         "items" => "[\"a\"]",
         "fault" | "item" | "name" => "\"a\"",
         "what" => "\"expired\"",

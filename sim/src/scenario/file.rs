@@ -106,6 +106,8 @@ pub(super) struct Member {
 #[serde(deny_unknown_fields)]
 pub(super) struct Log {
     pub(super) name: Option<PartName>,
+    #[serde(default)]
+    pub(super) required: bool,
     pub(super) commit_delay: Option<Span>,
     pub(super) apply_delay: Option<Span>,
     pub(super) confirm_delay: Option<Span>,

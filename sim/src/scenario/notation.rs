@@ -74,7 +74,8 @@ fn of_step(step: &mut DeTable<'_>) -> Result<(Variables, Option<Span>), Diagnost
         let roles = variables.members.iter().filter(|it| matches!(it, Selector::Role(_))).count();
         if variables.names.len() != roles {
             let message = format!(
-                "`as` needs one name for each role in its step, such as member = \"leader\"; names: {}, roles: {roles}",
+                "`as` needs one name for each role in its step (\"leader\", \"primary\", \"follower\" or \"any\"); \
+                 names: {}, roles: {roles}",
                 variables.names.len()
             );
             return Err(diagnostic(names.span(), message));

@@ -47,6 +47,8 @@ pub struct Script {
     pub(crate) deployment: Settings,
     pub(crate) config: Configs,
     pub(crate) log_name: PartName,
+    /// Whether the expectations hold only on this log, so that a campaign on another one skips the scenario.
+    pub(crate) is_log_required: bool,
     pub(crate) log: Delays,
     pub(crate) upkeep: Upkeep,
     pub(crate) disks: Disks,

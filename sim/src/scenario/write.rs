@@ -165,6 +165,7 @@ fn log(scenario: &Script) -> Fields {
     let Script { log, upkeep, .. } = scenario;
     Fields::default()
         .maybe("name", part(&scenario.log_name, &PartName::MODELLED))
+        .field_unless("required", scenario.is_log_required, &false)
         .span_unless("commit_delay", log.commit, DELAYS.commit)
         .span_unless("apply_delay", log.apply, DELAYS.apply)
         .span_unless("confirm_delay", log.confirm, DELAYS.confirm)

@@ -47,11 +47,11 @@ fn schemas_round_trip() {
     let two = include_str!("../fixtures/scenario-2.toml");
     let three = include_str!("../fixtures/scenario-3.toml");
     assert_same_scenario(&rewrite(two), two);
-    assert_eq!(rewrite(three), three.replace("schema = 3", "schema = 5"));
+    assert_eq!(rewrite(three), three.replace("schema = 3", "schema = 6"));
     let four = include_str!("../fixtures/scenario-4.toml");
-    assert_eq!(rewrite(four), four.replace("schema = 4", "schema = 5"));
+    assert_eq!(rewrite(four), four.replace("schema = 4", "schema = 6"));
     let five = include_str!("../fixtures/scenario-5.toml");
-    assert_eq!(rewrite(five), five);
+    assert_eq!(rewrite(five), five.replace("schema = 5", "schema = 6"));
 }
 
 #[test]

@@ -7,7 +7,7 @@ use lessor::driver::Driver;
 use lessor_sim::host::{Host, HostError, Seat, Testbed};
 use lessor_sim::record::coverage::MARKS;
 use lessor_sim::record::report::{Report, Verdict};
-use lessor_sim::scenario::{PartName, Scenario};
+use lessor_sim::scenario::{PartName, Scenario, Script};
 
 struct HandleHost {
     tap: bool,
@@ -77,8 +77,8 @@ fn untapped_host_raises_no_false_alarm() {
         include_str!("../../../scenarios/subscriber-stalls.toml"),
         "schema = 1\nduration = \"1m\"\n[ending]\nat = \"1s\"",
     ] {
-        let mut scenario = Scenario::parse("own.toml", text).unwrap();
-        scenario.host = PartName::new("own").unwrap();
-        assert_eq!(testbed.replay(&scenario).violations, [], "{}", scenario.story);
+        let script = Script::from_toml("own.toml", &format!("host = 'own'\n{text}")).unwrap();
+        let report = testbed.replay_script(&script);
+        assert_eq!((report.violations, report.without_effect), (vec![], vec![]), "{text}");
     }
 }

@@ -29,6 +29,8 @@ mod events;
 #[cfg(madsim)]
 mod evidence;
 mod failure_text;
+#[cfg(madsim)]
+mod file_campaign;
 mod guard;
 #[cfg(madsim)]
 mod guided;
@@ -44,6 +46,8 @@ mod operations;
 mod recipes;
 #[cfg(madsim)]
 mod recording;
+#[cfg(madsim)]
+mod roles;
 #[cfg(madsim)]
 mod scenarios;
 #[cfg(madsim)]

@@ -8,7 +8,7 @@ use std::sync::LazyLock;
 use lessor_sim::host::Testbed;
 use lessor_sim::judge::Judgements;
 use lessor_sim::record::report::{Report, Verdict};
-use lessor_sim::scenario::Scenario;
+use lessor_sim::scenario::{Scenario, Script};
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("sim is in the workspace").to_path_buf()
@@ -22,20 +22,28 @@ fn scenarios() -> Vec<PathBuf> {
     paths
 }
 
-fn load(path: &Path) -> Scenario {
-    Scenario::load(path).unwrap_or_else(|error| panic!("{error}"))
+fn load(path: &Path) -> Script {
+    Script::from_file(path).unwrap_or_else(|error| panic!("{error}"))
+}
+
+fn name(path: &Path) -> String {
+    path.file_stem().unwrap().to_str().unwrap().to_owned()
+}
+
+/// The comment at the top of a scenario.
+fn story(scenario: &Script) -> String {
+    scenario.to_toml().split_inclusive('\n').take_while(|line| line.starts_with('#')).collect()
 }
 
 /// Every scenario with its report.
-static REPLAYS: LazyLock<Vec<(Scenario, Report)>> = LazyLock::new(|| {
+static REPLAYS: LazyLock<Vec<(Script, Report)>> = LazyLock::new(|| {
     let scenarios = scenarios().into_iter().map(|path| load(&path));
-    scenarios.map(|scenario| (scenario.clone(), Testbed::new().replay(&scenario))).collect()
+    scenarios.map(|scenario| (scenario.clone(), Testbed::new().replay_script(&scenario))).collect()
 });
 
 /// The description, the trace, its hash and its coverage.
-fn snapshot(scenario: &Scenario, report: &Report) -> String {
-    let story: String = scenario.story.lines().map(|line| format!("# {line}\n")).collect();
-    format!("{story}\n{}{}\n", report.trace, report.verdict().word())
+fn snapshot(scenario: &Script, report: &Report) -> String {
+    format!("{}\n{}{}\n", story(scenario), report.trace, report.verdict().word())
 }
 
 #[test]
@@ -43,15 +51,15 @@ fn scenarios_pass_and_match_snapshots() {
     let mut differ = Vec::new();
     for (scenario, report) in &*REPLAYS {
         let findings: Vec<_> = report.findings().collect();
-        assert_eq!(report.verdict(), Verdict::Clean, "{}: {findings:#?}", scenario.name);
+        assert_eq!(report.verdict(), Verdict::Clean, "{}: {findings:#?}", report.name);
         let mut settings = insta::Settings::clone_current();
         settings.set_snapshot_path(root().join("snapshots"));
         settings.set_prepend_module_to_snapshot(false);
         settings.set_omit_expression(true);
         let text = snapshot(scenario, report);
-        let check = || settings.bind(|| insta::assert_snapshot!(scenario.name.clone(), text));
+        let check = || settings.bind(|| insta::assert_snapshot!(report.name.clone(), text));
         if catch_unwind(AssertUnwindSafe(check)).is_err() {
-            differ.push(scenario.name.clone());
+            differ.push(report.name.clone());
         }
     }
     assert!(
@@ -62,7 +70,7 @@ fn scenarios_pass_and_match_snapshots() {
 
 #[test]
 fn no_orphan_snapshot_or_missing_story() {
-    let names: BTreeSet<_> = scenarios().iter().map(|path| load(path).name).collect();
+    let names: BTreeSet<_> = scenarios().iter().map(|path| name(path)).collect();
     let snapshots = root().join("snapshots").read_dir().expect("the directory exists");
     let snapshots: BTreeSet<_> = snapshots
         .map(|entry| entry.expect("it can be read").file_name().to_string_lossy().into_owned())
@@ -70,8 +78,53 @@ fn no_orphan_snapshot_or_missing_story() {
         .collect();
     assert_eq!(names, snapshots);
     for path in scenarios() {
-        assert!(load(&path).story.len() > 40, "{} has no story", path.display());
+        assert!(story(&load(&path)).len() > 40, "{} has no story", path.display());
     }
+}
+
+/// Each row of the index has a file and the logs on which `fuzz` runs it.
+#[test]
+fn index_is_complete() {
+    let index = std::fs::read_to_string(root().join("scenarios/README.md")).unwrap();
+    let rows = |text: &str| {
+        let cells = text.lines().filter_map(|line| line.strip_prefix("| [")?.split_once(']'));
+        Vec::from_iter(cells.map(|(name, rest)| (name.to_owned(), rest.ends_with("| both |"))))
+    };
+    let skipped = [skipped_on("modelled"), skipped_on("raft")].concat();
+    let mut files =
+        Vec::from_iter(scenarios().iter().map(|path| (name(path), !skipped.contains(path))));
+    let mut listed = rows(&index);
+    files.sort();
+    listed.sort();
+    assert_eq!(listed, files);
+    for subject in ["Promotion", "Demotion", "Crashes", "Recovery"] {
+        let section = index.split("\n## ").find(|section| section.starts_with(subject)).unwrap();
+        assert!(rows(section).iter().filter(|(_, on_both)| *on_both).count() >= 3, "{subject}");
+    }
+}
+
+/// The files that `fuzz` skips on a log. The shard is empty, so no seed runs.
+fn skipped_on(log: &str) -> Vec<PathBuf> {
+    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_lessor-sim"));
+    command
+        .args(["fuzz", "--seeds", "1", "--shard", "2/2", "--json", "-", "--log", log])
+        .args(scenarios());
+    let campaign: serde_json::Value =
+        serde_json::from_slice(&command.output().unwrap().stdout).unwrap();
+    campaign["skipped"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|it| it["file"].as_str().unwrap().into())
+        .collect()
+}
+
+#[test]
+fn readme_shows_the_shipped_failover() {
+    assert!(
+        include_str!("../../../README.md")
+            .contains(include_str!("../../../scenarios/failover.toml"))
+    );
 }
 
 #[test]
@@ -79,7 +132,7 @@ fn scenarios_round_trip() {
     assert!(!scenarios().is_empty());
     for path in scenarios() {
         let first = load(&path);
-        assert_eq!(Scenario::parse(&path, &first.to_toml()).expect("it is well-formed"), first);
+        assert_eq!(Script::from_toml(&path, &first.to_toml()).expect("it is well-formed"), first);
     }
 }
 
@@ -93,10 +146,10 @@ fn regression_scenarios_pass() {
     assert!(!paths.is_empty());
     for path in paths {
         let scenario = load(&path);
-        let report = Testbed::new().replay(&scenario);
+        let report = Testbed::new().replay_script(&scenario);
         let findings: Vec<_> = report.findings().collect();
-        assert_eq!(report.verdict(), Verdict::Clean, "{}: {findings:#?}", scenario.name);
-        assert!(scenario.story.len() > 40, "{} has no story", path.display());
+        assert_eq!(report.verdict(), Verdict::Clean, "{}: {findings:#?}", report.name);
+        assert!(story(&scenario).len() > 40, "{} has no story", path.display());
     }
 }
 
@@ -122,7 +175,7 @@ const GENERATED: u64 = 100;
 
 #[test]
 fn replay_depends_only_on_seed() {
-    let mut scenario = load(&root().join("scenarios/torn-write-recovery.toml"));
+    let mut scenario = Scenario::load(&root().join("scenarios/torn-write-recovery.toml")).unwrap();
     let hash = |scenario: &Scenario| Testbed::new().replay(scenario).trace.hash();
     let first = hash(&scenario);
     assert_eq!(hash(&scenario), first);
@@ -155,7 +208,8 @@ fn documented_scenario_passes() {
 /// Nothing observable may depend on the index's hash key, which a real host picks at random.
 #[test]
 fn hash_key_does_not_affect_trace() {
-    let mut scenario = load(&root().join("scenarios/promote-spreads-pileup.toml"));
+    let mut scenario =
+        Scenario::load(&root().join("scenarios/promote-spreads-pileup.toml")).unwrap();
     let hash = |scenario: &Scenario| Testbed::new().replay(scenario).trace.hash();
     let first = hash(&scenario);
     scenario.config.all.hash_key = Some(0x0123_4567_89ab_cdef_0123_4567_89ab_cdef);
@@ -166,23 +220,22 @@ fn hash_key_does_not_affect_trace() {
 #[test]
 fn scenarios_pass_with_other_seeds() {
     for path in scenarios() {
-        let mut scenario = load(&path);
-        if !scenario.herds.is_empty() {
+        let scenario = load(&path);
+        if scenario.to_toml().contains("[[herd]]") {
             continue;
         }
         for seed in 100..120 {
-            scenario.seed = seed;
-            let report = Testbed::new().replay(&scenario);
+            let report = Testbed::new().replay_script(&scenario.with_seed(seed));
             let findings: Vec<_> = report.findings().collect();
             let verdict = report.verdict();
-            assert_eq!(verdict, Verdict::Clean, "{} --seed {seed}: {findings:#?}", scenario.name);
+            assert_eq!(verdict, Verdict::Clean, "{} --seed {seed}: {findings:#?}", report.name);
         }
     }
 }
 
 fn verdict_of(text: &str) -> (Verdict, Vec<String>) {
-    let scenario = Scenario::parse(Path::new("canary.toml"), text);
-    let report = Testbed::new().replay(&scenario.unwrap_or_else(|error| panic!("{error}")));
+    let scenario = Script::from_toml("canary.toml", text);
+    let report = Testbed::new().replay_script(&scenario.unwrap_or_else(|error| panic!("{error}")));
     (report.verdict(), report.findings().collect())
 }
 
@@ -194,14 +247,20 @@ fn canary_unmet_expectation() {
     let (verdict, findings) =
         verdict_of(&format!("{HEAD}[[expect]]\nat = \"10s\"\nlease = 7\npresent = true\n"));
     assert_eq!(verdict, Verdict::Safety);
-    assert_eq!(findings, ["line 7: at 10.000 lease 7 is absent, which was not expected"]);
+    assert_eq!(
+        findings,
+        ["line 7: at 10.000 expected lease 7 to be present, but lease 7 is absent"]
+    );
 }
 
 #[test]
 fn canary_missing_response() {
     let (verdict, findings) = verdict_of(&HEAD.replace("\"ok\"", "\"exists\""));
     assert_eq!(verdict, Verdict::Safety);
-    assert_eq!(findings, ["line 4: grant lease 7, ttl 5s was answered ok, expected exists"]);
+    assert_eq!(
+        findings,
+        ["line 4: at 1.003 expected the answer exists, but grant lease 7, ttl 5s was answered ok"]
+    );
 }
 
 #[test]

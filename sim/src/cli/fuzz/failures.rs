@@ -79,7 +79,7 @@ impl<'a> Failures<'a> {
             let run = |job| self.tool.testbed.run(scenario, job);
             let first = run(Job::Plain);
             keep(
-                &self.directory(outcome),
+                &self.path(outcome),
                 scenario,
                 &run(Job::Focus(&first)),
                 &run(Job::Explain(&first)),
@@ -112,10 +112,11 @@ impl<'a> Failures<'a> {
             let first = outcomes[0];
             let seeds =
                 Vec::from_iter(outcomes.iter().take(8).map(|it| it.seed.to_string())).join(", ");
+            let more = if outcomes.len() > 8 { ", …" } else { "" };
             let all = count(outcomes.len(), "seed", "seeds");
             let _ = writeln!(
                 text,
-                "{} in {all}: {seeds}",
+                "{} in {all}: {seeds}{more}",
                 tool.headline(verdict_of(first), fingerprint)
             );
             for finding in first.findings.iter().take(5) {
@@ -145,7 +146,14 @@ impl<'a> Failures<'a> {
     }
 
     fn saved_file(&self, outcome: &Outcome) -> String {
-        quote_path(self.directory(outcome).join(SCENARIO))
+        quote_path(self.path(outcome))
+    }
+
+    /// The saved scenario. That of a file has a name of its own, because `shrink` names its result after it.
+    fn path(&self, outcome: &Outcome) -> PathBuf {
+        let name =
+            self.file.map(|file| format!("{}-{}-{}.toml", file.name, file.log_name, outcome.seed));
+        self.directory(outcome).join(name.as_deref().unwrap_or(SCENARIO))
     }
 
     fn scenario(&self, seed: u64) -> Script {
@@ -162,16 +170,12 @@ fn verdict_of(outcome: &Outcome) -> Verdict {
     Verdict::of_word(&outcome.verdict).unwrap_or(Verdict::Testbed)
 }
 
-/// Writes a failed run's scenario, the trace of `report` and the timeline of `explained` to a directory. Returns whether
-/// that succeeded.
-pub(crate) fn keep(
-    directory: &Path,
-    scenario: &Script,
-    report: &Report,
-    explained: &Report,
-) -> bool {
+/// Writes a failed run's scenario to `path`, and beside it the trace of `report` and the timeline of `explained`.
+/// Returns whether that succeeded.
+pub(crate) fn keep(path: &Path, scenario: &Script, report: &Report, explained: &Report) -> bool {
+    let directory = path.parent().expect("it names a file");
     let written = std::fs::create_dir_all(directory)
-        .and_then(|()| std::fs::write(directory.join(SCENARIO), scenario.to_toml()))
+        .and_then(|()| std::fs::write(path, scenario.to_toml()))
         .and_then(|()| std::fs::write(directory.join("trace.txt"), report.trace.to_string()))
         .and_then(|()| std::fs::write(directory.join(TIMELINE), timeline(explained, &[])));
     if let Err(error) = &written {

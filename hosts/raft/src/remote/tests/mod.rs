@@ -89,6 +89,20 @@ fn new_leader_gets_renews_but_no_write_twice() {
 }
 
 #[test]
+fn stale_leader_and_its_follower_do_not_hold_a_call() {
+    let mut router = router();
+    (4..=5).for_each(|link| router.handle_connected(link, MemberId(link as u64), view(1, 1)));
+    let _renewed = request(&mut router, 1, RENEW);
+    assert_eq!(sent(&mut router), [(1, 1)]);
+    router.handle_reply(Instant::ZERO, 4, Reply::View(view(2, 5)));
+    // Members 1 and 2 are cut off from the majority, and still say that member 1 leads.
+    (1..=2).for_each(|link| router.handle_reply(Instant::ZERO, link, Reply::View(view(1, 1))));
+    assert_eq!(sent(&mut router), [(5, 2)]);
+    router.handle_disconnected(5);
+    assert_eq!(sent(&mut router), [(4, 3)]);
+}
+
+#[test]
 fn unreachable_leader_is_served_by_its_follower() {
     let mut router = router();
     router.handle_reply(Instant::ZERO, 3, Reply::View(View { term: Term(1), leader: None }));
