@@ -2,12 +2,12 @@
 
 mod aborted;
 mod blocking;
+mod bridge_fuzzer;
 mod commit_faults;
 mod concurrency;
 mod contract;
 mod deferral;
 mod flight_recorder;
-mod fuzzer;
 mod group_suite;
 mod ids;
 mod lock_check;
