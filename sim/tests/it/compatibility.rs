@@ -242,7 +242,7 @@ fn assert_same_scenario(actual: &str, expected: &str) {
 /// Gives each `inject` step its own name. Removes and returns the settings of `deployment` or of a `tune` step.
 fn to_current_schema(scenario: &mut Value) -> Value {
     let mut tuning = scenario.as_object_mut().unwrap().remove("deployment").unwrap_or(json!({}));
-    scenario["schema"] = 5.into();
+    scenario["schema"] = 6.into();
     scenario["step"].as_array_mut().unwrap().retain_mut(|step| {
         let Some(Value::Object(mut fields)) = step.as_object_mut().unwrap().remove("inject") else {
             return true;

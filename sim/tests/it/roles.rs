@@ -192,11 +192,11 @@ fn times_count_from_the_first_primary() {
 }
 
 #[test]
-fn missing_first_primary_is_vacuous() {
+fn missing_first_primary_fails() {
     let report =
         replay(&text("raft", "network.loss_ppm = 1000000\ndeployment.datagrams = true"), 0);
-    assert_eq!(report.verdict(), Verdict::Vacuous);
-    assert!(findings(&report)[0].contains("no primary was seen"));
+    assert_eq!(report.verdict(), Verdict::Liveness);
+    assert!(findings(&report)[0].contains("expected a primary"));
 }
 
 #[test]
