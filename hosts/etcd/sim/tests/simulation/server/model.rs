@@ -34,6 +34,8 @@ pub(crate) struct Model {
     /// without a request.
     held: BTreeSet<(Vec<u8>, i64)>,
     withdrawn: BTreeSet<(Vec<u8>, i64)>,
+    /// The values that clients have sent in a campaign or a proclaim.
+    pub(crate) proclaimed: BTreeSet<Vec<u8>>,
     /// When each revision after the first was reached.
     reached: Vec<Instant>,
     /// The leader of each term, as members have reported it.
@@ -129,6 +131,7 @@ impl Default for Model {
             permits,
             held,
             withdrawn,
+            proclaimed: BTreeSet::new(),
             reached,
             leaders,
             hashes,

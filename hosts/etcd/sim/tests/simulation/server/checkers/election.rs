@@ -55,8 +55,23 @@ pub(crate) fn acquire(
     });
     Exclusion
         .require(is_right, || format!("{request:?} got {acquired:?}, the lock of {first:?}"))?;
+    check_values(model, call, &acquired.key)?;
     let created = first.unwrap().create_revision;
     model.note_held(&acquired.key, created)
+}
+
+/// Only a campaign or a proclaim changes the value of a queue key. So a lock creates its key empty, and keeps the value
+/// of one that exists.
+fn check_values(model: &Model, call: &Call, key: &[u8]) -> Result<(), Violation> {
+    for states in call.states(model).windows(2) {
+        let Some(KeyValue { value, mod_revision, .. }) = states[1].get(key) else { continue };
+        let before = states[0].get(key).map_or(&[][..], |kv| &kv.value);
+        Exclusion.require(value == before || model.proclaimed.contains(value), || {
+            let [key, before, value] = [key, before, value].map(String::from_utf8_lossy);
+            format!("revision {mod_revision} changes {key} from {before:?} to {value:?}, which no client has sent")
+        })?;
+    }
+    Ok(())
 }
 
 fn may_fail(model: &Model, call: &Call, request: &CampaignRequest, error: Error) -> bool {
@@ -184,6 +199,32 @@ fn canary_wrong_holders() {
     let at = |revision| Ok(Acquired { revision, key: "L/9".into(), leader: None });
     assert_eq!(check(at(8)), None);
     assert_eq!([check(at(7)), check(Err(Error::SessionExpired))], [Some(Exclusion); 2]);
+}
+
+#[test]
+fn canary_wrong_value_of_a_lock() {
+    use lessor_etcd::proto::{etcdserverpb::PutRequest, store::command::Kind};
+    let lock_after = |values: &[&str]| {
+        let mut model = sample();
+        model.proclaimed.insert("sent".into());
+        let mut state = model.latest().clone();
+        state.leases.insert(9, 2);
+        for &value in values {
+            let put = PutRequest {
+                key: "L/9".into(),
+                value: value.into(),
+                lease: 9,
+                ..PutRequest::default()
+            };
+            state.execute(&Kind::Put(put), 1 << 30).unwrap();
+            model.states.push(state.clone());
+        }
+        let request = CampaignRequest { name: "L".into(), lease: 9, value: Vec::new() };
+        let acquired = Acquired { revision: state.revision(), key: "L/9".into(), leader: None };
+        violated(acquire(&mut model, &Call::at(4), &request, &Ok(acquired)))
+    };
+    assert_eq!([lock_after(&[""]), lock_after(&["sent", "sent"])], [None; 2]);
+    assert_eq!([lock_after(&["other"]), lock_after(&["sent", ""])], [Some(Exclusion); 2]);
 }
 
 #[test]

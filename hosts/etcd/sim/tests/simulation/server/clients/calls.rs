@@ -107,7 +107,7 @@ impl Connection<'_> {
     }
 
     pub(super) async fn campaign(&self, name: &[u8], lease: i64) -> Option<Acquired> {
-        let value = self.client.below(1_000).to_string().into();
+        let value = self.leader_value();
         let request = CampaignRequest { name: name.into(), lease, value };
         self.acquire(request.clone(), async {
             let response = self.api.campaign(request).await?;
@@ -124,7 +124,7 @@ impl Connection<'_> {
     }
 
     pub(super) async fn proclaim(&self, leader: Option<LeaderKey>) -> Option<()> {
-        let value = Vec::from(self.client.below(1_000).to_string());
+        let value = self.leader_value();
         let txn = leader.as_ref().map(|leader| {
             let key = leader.key.clone();
             let value = value.clone();
@@ -161,6 +161,12 @@ impl Connection<'_> {
         }
         self.client.check(|model| kv::response(model, &call, &command, &outcome));
         outcome.ok().map(drop)
+    }
+
+    fn leader_value(&self) -> Vec<u8> {
+        let value = Vec::from(self.client.below(1_000).to_string());
+        self.client.model(|model| model.proclaimed.insert(value.clone()));
+        value
     }
 
     async fn acquire(
