@@ -530,11 +530,14 @@ impl Tally {
             return Vec::new();
         }
         let large = self.seeds.len() >= ENOUGH_FOR_MARKS;
-        let shown = |name: &String| !self.hidden.contains(name);
-        let is_rare = |name: &str| {
-            REQUIREMENTS.iter().any(|(of, needs)| *of == name && needs.contains(&Need::ManySeeds))
+        let has_need = |name: &str, need| {
+            REQUIREMENTS.iter().any(|(of, needs)| *of == name && needs.contains(&need))
         };
-        let expected = |name: &String| shown(name) && (large || !is_rare(name));
+        let expected = |name: &String| {
+            !self.hidden.contains(name)
+                && !has_need(name, Need::Chance)
+                && (large || !has_need(name, Need::ManySeeds))
+        };
         let faults = self.faults.iter().filter(|(_, injected)| injected.effective == 0);
         let faults = faults.filter(|(kind, _)| expected(kind));
         let faults = faults.map(|(kind, injected)| {
@@ -547,7 +550,7 @@ impl Tally {
         let properties = properties.filter(|(id, _)| expected(id) && successor(id).is_none());
         let properties = properties.map(|(id, _)| format!("the property {id} was never checked"));
         let marks = self.marks.iter().filter(|(_, count)| **count == 0);
-        let marks = marks.filter(|(name, _)| shown(name) && large && !is_rare(name));
+        let marks = marks.filter(|(name, _)| large && expected(name));
         let marks = marks.map(|(name, _)| format!("the mark {name} was never reached"));
         let silent = (self.acknowledged == 0).then(|| "no request was acknowledged".to_owned());
         faults.chain(properties).chain(marks).chain(silent).collect()
@@ -671,6 +674,7 @@ mod tests {
         assert_eq!((blind.vacuous().len(), blind.verdict()), (3, Verdict::Vacuous));
         let mut large = tally((0..5_000).map(|seed| outcome(seed % 100, "")));
         large.marks.insert("torn-write".to_owned(), 1);
+        large.marks.insert("thousand-leases".to_owned(), 0);
         assert_eq!(large.verdict(), Verdict::Clean);
         large.marks.insert("two-leaders".to_owned(), 0);
         large.judged.insert("S19".to_owned(), 0);

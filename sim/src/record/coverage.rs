@@ -1,5 +1,5 @@
 //! Coverage marks: situations that a campaign must reach. A mark that is never reached makes the
-//! campaign vacuous, unless it is so rare that a healthy campaign misses it by chance (`ManySeeds`).
+//! campaign vacuous, unless it is so rare that a healthy campaign misses it by chance (`Chance`).
 #![expect(
     clippy::wildcard_enum_match_arm,
     reason = "a mark is about a few kinds of events, and a new kind need not be one"
@@ -48,7 +48,7 @@ marks! {
     GroupShrank "group-shrank" "a removed member was shut down" [Raft]
     Installed "installed" "a member installed a snapshot" [Peers]
     InstalledWithLeases "installed-with-leases" "a member with leases installed a snapshot" [Peers]
-    InstalledInPart "installed-in-part" "a member installed a snapshot during a large command" [Peers ManySeeds]
+    InstalledInPart "installed-in-part" "a member installed a snapshot during a large command" [Peers Chance]
     Blocked "blocked" "a message was lost on a blocked link" [Peers Datagrams]
     Lost "lost" "a message was dropped at random" [Peers Datagrams]
     Slowed "slowed" "a message was overtaken on a slow link" [Peers]
@@ -74,7 +74,7 @@ marks! {
     LockedOut "locked-out" "a store was locked by another engine"
     CreatedAtOnce "created-at-once" "engines created the same store concurrently"
     HeldBySubscriber "held-by-subscriber" "a full subscriber held back expired batches" [Handle]
-    Missed "missed" "a slow subscriber was notified of missed batches" [Handle ManySeeds]
+    Missed "missed" "a slow subscriber was notified of missed batches" [Handle Chance]
     HeldByHost "held-by-host" "a commit waited for a transaction of the host"
     KeysKept "keys-kept" "a host did not delete the keys of a lease that ended" [HostKeys]
     KeysDeletedLater "keys-deleted-later" "a host deleted keys of a lease that had ended before" [HostKeys]
@@ -82,7 +82,7 @@ marks! {
     PrimaryPaused "primary-paused" "a primary was paused"
     PrimaryBack "primary-back" "the clock of a primary stepped back"
     PrimaryAhead "primary-ahead" "the clock of a primary stepped ahead"
-    PrimaryStill "primary-still" "the clock of a primary stalled" [ManySeeds]
+    PrimaryStill "primary-still" "the clock of a primary stalled" [Chance]
     PromotedWithLeases "promoted-with-leases" "a member with leases was promoted"
     PromotedByOwnSettings "promoted-by-own-settings" "a member with settings of its own was promoted"
     PromotedFromCheckpoint "promoted-from-checkpoint" "a promotion started from what a checkpoint left"
@@ -93,7 +93,7 @@ marks! {
     WaitingRenewDemoted "waiting-renew-demoted" "a renew waited, and was answered by demotion"
     RenewTooLate "renew-too-late" "a renew waited for the revoke of its lease"
     ExpiredAgain "expired-again" "an expired lease came again, as its revoke was lost"
-    FullBatch "full-batch" "an expired batch was as large as one may be" [ManySeeds]
+    FullBatch "full-batch" "an expired batch was as large as one may be" [Chance]
     ItemMoved "item-moved" "an item moved to another lease"
     ItemMovedFromExpiring "item-moved-from-expiring" "an item moved while its old lease was expiring"
     RenewedWhileExpiring "renewed-while-expiring" "a client tried to renew a lease that was expiring"
@@ -123,10 +123,10 @@ marks! {
     AnswerLost "answer-lost" "a successful response was lost in transit"
     ServedElsewhere "served-elsewhere" "a client's retry succeeded at another member"
     GuardLost "guard-lost" "a guard lost its lease" [Handle]
-    GuardOutlived "guard-outlived" "a guard survived a commit of 1 s or longer" [Handle ManySeeds]
-    Stalled "stalled" "a commit of a primary took 5 s or longer" [ManySeeds]
+    GuardOutlived "guard-outlived" "a guard survived a commit of 1 s or longer" [Handle Chance]
+    Stalled "stalled" "a commit of a primary took 5 s or longer" [Chance]
     Crowded "crowded" "a member's request queue was full"
-    ThousandLeases "thousand-leases" "a member held a thousand leases" [ManySeeds]
+    ThousandLeases "thousand-leases" "a member held a thousand leases" [Chance]
     CoreEnding "core-ending" "only a majority healed" [Peers]
 }
 

@@ -35,6 +35,8 @@ pub(crate) enum Need {
     Handle,
     /// Many seeds, because fewer than about one seed in ten reaches the fault, property or mark.
     ManySeeds,
+    /// More seeds than any campaign is sure to have, so that the mark is counted but never required.
+    Chance,
 }
 
 /// The default election timeout of `lessor-raft`.
@@ -135,7 +137,7 @@ impl Script {
             Need::HostData => self.store == PartName::REDB_KEYS || self.has_host_commands(),
             Need::HostCommands => self.carries_out_commands(),
             Need::Recipes => self.has_recipes(),
-            Need::Handle | Need::ManySeeds => true,
+            Need::Handle | Need::ManySeeds | Need::Chance => true,
         })
     }
 }

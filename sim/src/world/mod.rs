@@ -121,7 +121,7 @@ impl World {
         match world.scenario.times_from {
             Origin::Start => world.plan_scenario(),
             Origin::FirstPrimary => {
-                _ = world.agenda.plan(Duration::ZERO, Due::FirstPrimary(Duration::ZERO))
+                _ = world.agenda.plan(Duration::ZERO, Due::FirstPrimary(Duration::ZERO));
             }
         }
         for member in world.members() {
