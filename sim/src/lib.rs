@@ -52,11 +52,13 @@
 
 #[cfg(not(madsim))]
 compile_error!(
-    "the simulator needs `--cfg madsim` for the whole build. To install it, repeat your command with that flag, for \
-     example in a checkout:\n\n    \
+    "the simulator needs `--cfg madsim` for the whole build. If RUSTFLAGS is exported, unset it, because it overrides the \
+     flags in .cargo/config.toml.\n\n\
+     To install the simulator, repeat your command with that flag, for example in a checkout:\n\n    \
      RUSTFLAGS='--cfg madsim --cfg tokio_unstable' cargo install --locked --path sim\n\n\
-     To use it as a dependency, put `[build] rustflags = [\"--cfg\", \"madsim\"]` into .cargo/config.toml of a \
-     separate workspace for simulations, run cargo in its directory, and unset RUSTFLAGS, which overrides that file."
+     To use it as a dependency, run cargo in a separate workspace for simulations, with this in its .cargo/config.toml:\n\n    \
+     [target.'cfg(all())']\n    \
+     rustflags = [\"--cfg\", \"madsim\", \"--cfg\", \"tokio_unstable\"]\n"
 );
 
 #[cfg(madsim)]
