@@ -98,7 +98,6 @@ fn judge(
         ));
     }
     match baseline.map(|baseline| baseline.bugs.get(&bug.name)) {
-        Some(Some(_)) if fuzzers::have_found(figures) => Ok(()),
         Some(Some(before)) => figures.is_no_worse_than(before),
         Some(None) => Err(format!("{BASELINE} has no figures for it; store them with --bless")),
         None if figures.is_found() => Ok(()),

@@ -21,6 +21,7 @@ use crate::campaign::machine::try_machine;
 use crate::campaign::pool::cores;
 use crate::campaign::seeds::{Plan, Tally, run_campaign};
 use crate::host::HANG_TIMEOUT;
+use crate::model::harness::Record;
 use crate::model::shell::quote_path;
 use crate::model::text;
 use crate::record::report::{Report, Verdict};
@@ -167,10 +168,11 @@ fn exit_on_hang(command: &str, scenario: &Script, at: Duration) -> ! {
     let seed = scenario.seed;
     let secs = HANG_TIMEOUT.as_secs();
     print_error(&format!(
-        "{}: seed {seed}: {HANGS_AT} {}: no event for {secs} s of real time, so the campaign ends without a summary",
+        "{}: seed {seed}: hangs at {}: no event for {secs} s of real time, so the campaign ends without a summary",
         painted(Verdict::Liveness),
         text::moment(at),
     ));
+    Record::Hung { seed }.write().unwrap_or_else(|error| print_error(&error));
     let directory = Path::new(FAILURES).join(format!("hang/seed-{seed}"));
     let file = directory.join(SCENARIO);
     match std::fs::create_dir_all(&directory)
@@ -234,8 +236,6 @@ pub(super) fn show(failures: &Failures<'_>, tally: &Tally, target: Target, code:
     code
 }
 
-/// `bugs` recognises a hung campaign by this text.
-pub(super) const HANGS_AT: &str = "hangs at";
 const NO_SEED: &str = "no seed was replayed; give more --seeds, more --time, or another --shard";
 const SEEDS: u64 = 200;
 

@@ -1,6 +1,7 @@
 //! Models that depend only on `lessor`: the replicated state, a store's contents, and clocks.
 
 pub mod clock;
+pub(crate) mod harness;
 mod host_data;
 mod metrics;
 pub(crate) mod queue;

@@ -9,7 +9,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::cargo_config::{self, DEBUG_BUILD};
-use crate::model::shell::{quote, quote_path};
+use crate::model::harness::{self, SEEDS, SHRINK, cargo_arguments, only_seed};
+use crate::model::shell::quote_path;
 use crate::record::breakpoint::Breakpoint;
 
 pub(super) struct Invocation {
@@ -29,9 +30,10 @@ pub(super) struct Invocation {
 
 impl Invocation {
     pub(super) fn read(
-        mut seeds: Range<u64>,
+        seeds: Range<u64>,
         mut threads: Option<u16>,
         regressions: Option<PathBuf>,
+        shrink_time: Duration,
     ) -> Result<Self, String> {
         let test = std::thread::current().name().filter(|name| *name != "main").map(str::to_owned);
         let name = test
@@ -41,13 +43,7 @@ impl Invocation {
         let package_root = PathBuf::from(env::var_os("CARGO_MANIFEST_DIR").unwrap_or_default());
         let regressions = package_root
             .join(regressions.unwrap_or_else(|| Path::new("sim-regressions").join(&name)));
-        if let Ok(text) = env::var(SEEDS) {
-            let (start, end) = text.split_once("..").unwrap_or(("0", &text));
-            let parsed = start.parse().and_then(|start| Ok(start..end.parse()?));
-            seeds = parsed.ok().filter(|seeds: &Range<u64>| seeds.start <= seeds.end).ok_or_else(
-                || format!("{SEEDS} is {text:?}; use a count, or a range such as 100..200"),
-            )?;
-        }
+        let mut seeds = harness::chosen_seeds()?.unwrap_or(seeds);
         if let Ok(text) = env::var(THREADS) {
             let invalid = |_| format!("{THREADS} is {text:?}; use a number from 1 to 65535");
             threads = Some(text.parse::<NonZeroU16>().map_err(invalid)?.get());
@@ -55,12 +51,13 @@ impl Invocation {
         if threads == Some(0) {
             return Err("a simulation has 0 threads; use at least 1".to_owned());
         }
-        let shrink_time = Duration::from_secs(match env::var(SHRINK) {
-            Ok(text) => text
-                .parse()
-                .map_err(|_| format!("{SHRINK} is {text:?}; use a number of seconds"))?,
-            Err(_) => 30,
-        });
+        let shrink_time = match env::var(SHRINK) {
+            Ok(text) => Duration::from_secs(
+                text.parse()
+                    .map_err(|_| format!("{SHRINK} is {text:?}; use a number of seconds"))?,
+            ),
+            Err(_) => shrink_time,
+        };
         let files = match env::var_os(REPLAY) {
             Some(file) => {
                 seeds = 0..0;
@@ -124,17 +121,8 @@ impl Invocation {
     }
 
     fn test_command(&self, arguments: &[String]) -> String {
-        let flags =
-            env::var("RUSTFLAGS").map_or(String::new(), |it| format!("RUSTFLAGS={} ", quote(&it)));
-        let arguments = Vec::from_iter(arguments.iter().map(|it| quote(it))).join(" ");
-        let test =
-            self.test.as_ref().map_or(String::new(), |test| format!(" -- --exact {}", quote(test)));
-        format!("{flags}cargo {arguments}{test}")
+        harness::test_command(arguments, self.test.as_deref())
     }
-}
-
-fn only_seed(seed: u64) -> String {
-    format!("{SEEDS}={seed}..{}", seed.saturating_add(1))
 }
 
 fn arguments() -> Vec<String> {
@@ -163,21 +151,14 @@ fn for_debug_build(arguments: Vec<String>, is_defined: bool) -> Vec<String> {
     kept
 }
 
-/// Returns `target/<profile>`, given that test programs are in `target/<profile>/deps`.
 fn profile_directory() -> Option<PathBuf> {
-    let program = env::current_exe().ok()?;
-    Some(program.parent().filter(|deps| deps.ends_with("deps"))?.parent()?.to_owned())
+    profile_directory_of(&env::current_exe().ok()?).map(Path::to_owned)
 }
 
-/// Returns cargo's arguments before `--`, if cargo started this program and Linux's `/proc` shows them. The first may
-/// be an alias.
-fn cargo_arguments() -> Option<Vec<String>> {
-    let status = std::fs::read_to_string("/proc/self/status").ok()?;
-    let parent = status.lines().find_map(|line| line.strip_prefix("PPid:"))?.trim();
-    let line = std::fs::read_to_string(format!("/proc/{parent}/cmdline")).ok()?;
-    let mut words = line.split_terminator('\0');
-    Path::new(words.next()?).ends_with("cargo").then_some(())?;
-    Some(words.take_while(|word| *word != "--").map(str::to_owned).collect())
+/// Returns `target/<profile>`. Cargo puts a test program below it, in `build/<package>/<hash>/out` or in `deps`.
+fn profile_directory_of(program: &Path) -> Option<&Path> {
+    let ancestor = |level, name| program.ancestors().nth(level).filter(|it| it.ends_with(name));
+    ancestor(1, "deps").or_else(|| ancestor(4, "build"))?.parent()
 }
 
 fn guess_arguments() -> Vec<String> {
@@ -198,15 +179,21 @@ fn scenario_files(directory: &Path) -> std::io::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-const SEEDS: &str = "LESSOR_SIM_SEEDS";
 const THREADS: &str = "LESSOR_SIM_THREADS";
-const SHRINK: &str = "LESSOR_SIM_SHRINK";
 const BREAK: &str = "LESSOR_SIM_BREAK";
 const REPLAY: &str = "LESSOR_SIM_REPLAY";
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn profile_directory_in_both_layouts() {
+        for program in ["/build/target/sim/deps/it-1", "/build/target/sim/build/app/1/out/it-1"] {
+            assert_eq!(profile_directory_of(program.as_ref()), Some("/build/target/sim".as_ref()));
+        }
+        assert_eq!(profile_directory_of("/usr/local/bin/it".as_ref()), None);
+    }
 
     #[test]
     fn debug_build_replaces_the_profile() {

@@ -12,6 +12,7 @@ use super::failure::details;
 use crate::campaign::fingerprint;
 use crate::generate::Survey;
 use crate::host::{Options, Testbed};
+use crate::model::harness::Record;
 use crate::record::breakpoint::{Breakpoint, Stop};
 use crate::record::events::Detail;
 use crate::record::evidence::Evidence;
@@ -55,6 +56,8 @@ pub(super) struct Outcome {
     /// The failure's fingerprint, or empty if the run passed.
     pub(super) fingerprint: String,
     pub(super) finding: String,
+    /// The ID and the title of the first violated property.
+    pub(super) property: Option<(String, String)>,
     pub(super) hash: String,
     pub(super) idle_faults: IdleFaults,
     /// When a safety property was violated.
@@ -79,6 +82,11 @@ pub(super) struct Outcome {
 impl Outcome {
     pub(super) fn has_failed(&self) -> bool {
         !self.fingerprint.is_empty()
+    }
+
+    pub(super) fn failure_record(&self) -> Record {
+        let (id, title) = self.property.clone().unwrap_or_default();
+        Record::Failed { seed: self.seed, id, title, finding: self.finding.clone() }
     }
 }
 
@@ -153,6 +161,10 @@ impl Executor {
             seed: report.seed,
             fingerprint: fingerprint(&report),
             finding: report.findings().next().unwrap_or_default(),
+            property: report
+                .violated()
+                .next()
+                .map(|it| (it.finding.id.into(), it.finding.title.into())),
             hash: report.trace.hash(),
             idle_faults: IdleFaults::of(&report),
             violated_at: (report.verdict() == Verdict::Safety).then(|| report.failed_at()),

@@ -54,6 +54,7 @@ pub struct Simulation<S> {
     warnings: &'static [&'static str],
     left_out: Vec<String>,
     keeps_going: bool,
+    shrink_time: Duration,
     denies_warnings: bool,
     log_filter: Option<String>,
     mode: Mode,
@@ -76,6 +77,7 @@ impl<S: Debug + Send + 'static> Simulation<S> {
             warnings: &[],
             left_out: Vec::new(),
             keeps_going: false,
+            shrink_time: Duration::from_secs(30),
             denies_warnings: false,
             log_filter: None,
             mode: Mode::Application,
@@ -162,6 +164,12 @@ impl<S: Debug + Send + 'static> Simulation<S> {
     /// Runs all seeds despite a failure, and reports the first seed that violates each invariant.
     pub fn keep_going(self) -> Self {
         Self { keeps_going: true, ..self }
+    }
+
+    /// Sets how long a failure is shrunk; by default 30 s. With `Duration::MAX`, the result does not depend on the
+    /// machine's speed. `LESSOR_SIM_SHRINK` overrides it.
+    pub fn shrink_time(self, shrink_time: Duration) -> Self {
+        Self { shrink_time, ..self }
     }
 
     /// Disables kinds of faults, behaviours of etcd, or warnings, such as `"client-half-open"`. A failure's report
@@ -395,7 +403,8 @@ impl<S: Debug + Send + 'static> Simulation<S> {
             return Ok(());
         }
         let invocation =
-            Invocation::read(self.seeds, self.threads, self.regressions).map_err(Failure::other)?;
+            Invocation::read(self.seeds, self.threads, self.regressions, self.shrink_time)
+                .map_err(Failure::other)?;
         #[cfg(tokio_unstable)]
         self_test::check_tokio().map_err(Failure::other)?;
         let deployed = Deployed {

@@ -13,6 +13,7 @@ use super::isolation::Isolation;
 use super::job::{Checks, Executor, Job, Outcome};
 use crate::campaign::pool;
 use crate::generate::{Deployed, Plan, Survey};
+use crate::model::harness::Record;
 use crate::scenario::Script;
 use crate::world::Warning;
 
@@ -106,6 +107,7 @@ impl Runner {
             for outcome in self.search()? {
                 if failures.iter().all(|(known, _)| *known != outcome.fingerprint) {
                     println!("seed {}: {}", outcome.seed, outcome.finding);
+                    outcome.failure_record().write().map_err(Failure::other)?;
                     failures.push((outcome.fingerprint.clone(), self.report_seed(&outcome)?));
                 }
             }
@@ -124,7 +126,9 @@ impl Runner {
         if let Some((error, count)) = client_errors.iter().max_by_key(|(_, count)| **count) {
             println!("most frequent client error ({count} times): {error}");
         }
-        Ok(())
+        let seeds = seeds.end - seeds.start;
+        let record = if *has_warned { Record::Warned { seeds } } else { Record::Clean { seeds } };
+        record.write().map_err(Failure::other)
     }
 
     pub(super) fn totals(&self) -> MutexGuard<'_, Totals> {

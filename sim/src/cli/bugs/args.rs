@@ -21,7 +21,7 @@ pub(crate) struct BugsArgs {
     /// Starts no new seed once a bug has taken this CPU time, such as 60s
     #[arg(long, value_name = "TIME", value_parser = time)]
     pub(super) time: Option<Duration>,
-    /// First gives the fuzzers of the changed crate this time, such as 5s. With --gate, a bug that they find passes
+    /// First gives the fuzzers of the changed crate this time, such as 5s
     #[arg(long, value_name = "TIME", value_parser = time, conflicts_with = "package")]
     pub(super) fuzzers: Option<Duration>,
     /// Which simulations run: campaign, server or recovery, separated by commas. They take turns, and the first gets

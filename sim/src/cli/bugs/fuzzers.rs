@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use super::measure::Runner;
 use super::program::{LogFile, within_until};
-use super::simulation::failing_seed;
 use crate::campaign::bank::{Bug, Figures};
+use crate::model::harness::SEEDS;
 
 /// The fuzzers' key in [`Figures::tests`].
 pub(super) const KIND: &str = "fuzzer";
@@ -36,11 +36,13 @@ impl Runner<'_> {
             let mut command = self.command(&program);
             command.args([FILTER, "--nocapture", "--quiet", "--test-threads", "1"]);
             command.env("LESSOR_FUZZ_MILLIS", (time / count).as_millis().max(1).to_string());
-            command.env("LESSOR_SIM_SEEDS", format!("{}..{}", self.args.start, u64::MAX));
+            command.env(SEEDS, format!("{}..{}", self.args.start, u64::MAX));
             let log = LogFile(kept.join(format!("{name}fuzzers.txt")));
-            let has_failed = || log.read().is_ok_and(|output| failing_seed(&output).is_some());
-            if within_until(command, time + HANG_TIMEOUT, &log, has_failed)? != Some(0) {
+            if within_until(command, time + HANG_TIMEOUT, &log, || log.has_failure())? != Some(0) {
                 return Ok(true);
+            }
+            if log.records().len() != count as usize {
+                return Err(format!("not all {count} fuzzers have run; see {}", log.0.display()));
             }
         }
         Ok(false)

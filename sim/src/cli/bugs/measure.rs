@@ -14,6 +14,7 @@ use super::search::{Found, Programs, Search};
 use super::simulation::Simulation;
 use super::workspace::Workspace;
 use crate::campaign::bank::{Bug, Figures};
+use crate::model::harness::SHRINK;
 use crate::scenario::Script;
 
 /// Runs one bank's simulations and tests in the workspace copy.
@@ -93,7 +94,8 @@ impl<'a> Runner<'a> {
         let kept = self.results(&bug.name)?;
         let is_fuzzed = self.fuzzer_fails(&kept, std::slice::from_ref(bug))?;
         let fuzzed = is_fuzzed.then(|| (fuzzers::KIND.to_owned(), 1));
-        if is_fuzzed && self.args.gate {
+        // A campaign that has never found the bug cannot regress.
+        if is_fuzzed && before.is_some_and(|before| before.hits == 0) {
             return Ok(Figures { tests: Some(fuzzed.into_iter().collect()), ..Figures::default() });
         }
         let programs = &programs()?;
@@ -173,7 +175,7 @@ impl<'a> Runner<'a> {
             let mut tests = self.command(&program);
             tests.args(filters.iter().flatten()).current_dir(self.workspace.tree.join(directory));
             // Shrinking one proptest case may take longer than running all tests.
-            tests.env("PROPTEST_MAX_SHRINK_ITERS", "0").env("LESSOR_SIM_SHRINK", "0");
+            tests.env("PROPTEST_MAX_SHRINK_ITERS", "0").env(SHRINK, "0");
             let ended = within(tests, TEST_TIMEOUT, &log)?;
             let text = log.read()?;
             let names = text.lines().filter_map(|line| {

@@ -10,14 +10,28 @@ use process_wrap::std::{CommandWrap, ProcessGroup};
 
 use crate::cli::interrupt::Interrupt;
 use crate::cli::output::INTERRUPTED;
+use crate::model::harness::{RESULTS, Record};
 
 /// The file that captures a program's standard output.
 pub(super) struct LogFile(pub(super) PathBuf);
 
 impl LogFile {
     /// The file that captures the program's standard error.
-    pub(super) fn errors(&self) -> PathBuf {
+    fn errors(&self) -> PathBuf {
         self.0.with_extension("err")
+    }
+
+    /// The records that the program has written so far.
+    pub(super) fn records(&self) -> Vec<Record> {
+        Record::parse_all(&std::fs::read_to_string(self.results()).unwrap_or_default())
+    }
+
+    pub(super) fn has_failure(&self) -> bool {
+        self.records().iter().any(|record| matches!(record, Record::Failed { .. }))
+    }
+
+    fn results(&self) -> PathBuf {
+        self.0.with_extension("results")
     }
 
     pub(super) fn read(&self) -> Result<String, String> {
@@ -49,6 +63,8 @@ pub(super) fn within_until(
     let failed = |error: std::io::Error| format!("cannot run a program: {error}");
     let output = File::create(&log.0).map_err(|error| log.failed(&error))?;
     let errors = File::create(log.errors()).map_err(|error| log.failed(&error))?;
+    File::create(log.results()).map_err(|error| log.failed(&error))?;
+    command.env(RESULTS, std::path::absolute(log.results()).map_err(failed)?);
     command.stdin(Stdio::null()).stdout(output).stderr(errors);
     // The terminal's Ctrl-C does not reach another process group.
     static INTERRUPT: LazyLock<Interrupt> = LazyLock::new(|| Interrupt::listen("stopping"));

@@ -11,10 +11,10 @@ use super::bank::Bank;
 use super::measure::Runner;
 use super::program::{LogFile, within, within_until};
 use super::schemata::SWITCH;
-use super::simulation::{Simulation, Test, failing_seed, violated_property};
+use super::simulation::{Simulation, Test};
 use crate::campaign::bank::{Bug, Figures};
 use crate::campaign::seeds::{Outcome, Tally};
-use crate::cli::fuzz::HANGS_AT;
+use crate::model::harness::{Record, SEEDS, SHRINK};
 use crate::record::report::Verdict;
 use crate::stopwatch::cpu_of_children;
 
@@ -190,7 +190,7 @@ impl Search<'_> {
             format!("the campaign did not end within {} s", CAMPAIGN_TIMEOUT.as_secs())
         })?;
         // A campaign that hangs or crashes writes no result file.
-        if LogFile(log.errors()).read().is_ok_and(|text| text.contains(&format!(": {HANGS_AT} "))) {
+        if let [Record::Hung { .. }, ..] = log.records()[..] {
             return Ok(found.end_with("hang", count));
         } else if code < 0 || code == PANICKED {
             return Ok(found.end_with("crash", count));
@@ -248,29 +248,33 @@ impl Search<'_> {
         command
             .args(["--nocapture", "--quiet", "--exact", &test.function])
             .env("CARGO_MANIFEST_DIR", package.path());
-        command.env("LESSOR_SIM_SEEDS", format!("{}..{}", seeds.start, seeds.end));
-        command.env("LESSOR_SIM_THREADS", "1").env("LESSOR_SIM_SHRINK", "0");
+        command.env(SEEDS, format!("{}..{}", seeds.start, seeds.end));
+        command.env("LESSOR_SIM_THREADS", "1").env(SHRINK, "0");
         let log = LogFile(self.kept.join(format!("{}.txt", test.name)));
         let count = seeds.end - seeds.start;
         let timeout = SEED_TIMEOUT * u32::try_from(count).unwrap_or(u32::MAX) + HANG_TIMEOUT;
         // Kill the test at its first failing seed, since reporting the failure would take three more runs.
-        let has_failed = || log.read().is_ok_and(|output| failing_seed(&output).is_some());
-        let ended = within_until(command, timeout, &log, has_failed)?;
-        let output = log.read()?;
-        Ok(match (ended, failing_seed(&output).filter(|(seed, _)| seeds.contains(seed))) {
-            (Some(0), _) if output.contains(" 1 passed") => count,
+        let ended = within_until(command, timeout, &log, || log.has_failure())?;
+        let records = log.records().into_iter();
+        let record = records.min_by_key(|record| !matches!(record, Record::Failed { .. }));
+        Ok(match (ended, record) {
+            (Some(0), Some(Record::Clean { seeds } | Record::Warned { seeds }))
+                if seeds == count =>
+            {
+                count
+            }
             (Some(0), _) => return Err(format!("the test {} has not run", test.function)),
-            (_, Some((seed, what))) => {
-                self.expect_bug(seed, &format!("{what} (in {})", test.function))?;
-                let (title, id) = violated_property(what).unwrap_or(("panic", "S15"));
+            (_, Some(Record::Failed { seed, id, title, finding })) if seeds.contains(&seed) => {
+                self.expect_bug(seed, &format!("{finding} (in {})", test.function))?;
+                let (id, title) = if id.is_empty() { ("S15", "panic") } else { (&*id, &*title) };
                 let names_id =
                     self.bug.is_some_and(|bug| bug.head.breaks.iter().any(|it| it == id));
                 found.add_hits(if names_id { id } else { title }, 1);
                 found.failed.push(seed..seed + 1);
                 seed - seeds.start + 1
             }
-            (Some(_), None) => found.end_with("crash", count),
-            (None, None) => found.end_with("hang", count),
+            (Some(_), _) => found.end_with("crash", count),
+            (None, _) => found.end_with("hang", count),
         })
     }
 

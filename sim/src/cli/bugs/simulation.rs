@@ -70,31 +70,3 @@ impl Simulation {
             || !bug.files().iter().all(|file| file.starts_with(Path::new("hosts/etcd")))
     }
 }
-
-/// The failing seed in a test's output, and the rest of its line.
-pub(super) fn failing_seed(output: &str) -> Option<(u64, &str)> {
-    output.split_inclusive('\n').find_map(|line| {
-        let (seed, what) = line.strip_prefix("seed ")?.strip_suffix('\n')?.split_once(": ")?;
-        Some((seed.parse().ok()?, what))
-    })
-}
-
-/// The title and the ID of the property that a finding names.
-pub(super) fn violated_property(finding: &str) -> Option<(&str, &str)> {
-    let (title, rest) = finding.rsplit_once("; violates ")?.1.split_once(" (")?;
-    Some((title, rest.split_once(')')?.0))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn finds_failing_seed() {
-        let finding = "Single fell; violates Rising (A3) at 3.000";
-        let output = format!("running 1 test\nseed of doubt: none\nseed 17: {finding}\nseed 18: x");
-        assert_eq!(failing_seed(&output), Some((17, finding)));
-        assert_eq!(violated_property(finding), Some(("Rising", "A3")));
-        assert_eq!(failing_seed("test result: ok\nseed 18: half a li"), None);
-    }
-}

@@ -21,11 +21,15 @@ pub(crate) fn assert_found<S: Debug + Send + 'static>(
     program: impl Fn(bool) -> Simulation<S>,
 ) {
     let directory = tempfile::tempdir().unwrap();
-    let failure = program(true).regressions(directory.path()).try_run().unwrap_err();
+    let failure = program(true)
+        .shrink_time(Duration::MAX)
+        .regressions(directory.path())
+        .try_run()
+        .unwrap_err();
     let text = failure.to_string();
     println!("{text}");
     let is_small = (1..=5).any(|count| text.contains(&format!("faults:   {count}\n")));
-    assert!(is_small || text.contains("shrinking ran out of time"), "{text}");
+    assert!(is_small, "{text}");
     assert!(failure.invariant().is_some() && text.contains(cause), "{text}");
     // This run replays the saved failure first.
     program(false).seeds(0..3).regressions(directory.path()).run();
