@@ -77,8 +77,7 @@ jobs:
       - uses: actions/checkout@v6
       - uses: ./.github/actions/rust
       - run: cargo sim
-      # macOS allows 256 open files by default, and a test holds a thousand connections.
-      - run: ulimit -n 10240 && cargo test --workspace
+      - run: cargo test --workspace
 
   # madsim does not build on Windows, and the integration tests use Unix file APIs.
   windows:

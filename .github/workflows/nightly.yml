@@ -67,6 +67,25 @@ jobs:
           first=${GITHUB_RUN_ID}${{ matrix.shard }}000;
           LESSOR_SIM_SEEDS=$first..$((first + 1000)) cargo test --release --package lessor-etcd-sim --test simulation server_properties
 
+  fuzzers:
+    runs-on: ubuntu-latest
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v6
+      - uses: ./.github/actions/rust
+      - run: .ci/fuzz 600
+
+  # Runs the README's commands as a new user would: not as root, on the latest Rust, with newly resolved dependencies.
+  latest:
+    runs-on: ubuntu-latest
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v6
+      - run: rustup toolchain install stable --profile minimal && rustup default stable
+      - run: cargo update
+      - run: cargo sim
+      - run: cargo test --workspace --no-fail-fast
+
   openraft:
     runs-on: ubuntu-latest
     timeout-minutes: 90
@@ -126,7 +145,7 @@ jobs:
       - uses: ./.github/actions/rust
       - run: cargo test --package lessor-sim --test it events_are_causally_ordered
         env:
-          EVENTS_SEEDS: 500
+          LESSOR_SIM_SEEDS: 500
 
   # Checks that an optimised incremental build gives the same traces.
   builds:
@@ -164,7 +183,7 @@ jobs:
       - run: just upgrade 5fea8c3
       - run: just upgrade 3c44aca
       - run: just upgrade a143d00
-      - run: FUZZ_CASES=10000000 cargo test --release --package lessor-raft --lib fuzz
+      - run: LESSOR_SIM_SEEDS=10000000 cargo test --release --package lessor-raft --lib -- fuzz --skip fuzzer::
 
   # Fuzzes the parsers of stored data and of scenarios, then checks that the targets detect their canaries.
   fuzz-targets:
@@ -198,4 +217,4 @@ jobs:
       - run: sudo apt-get update && sudo apt-get install --yes protobuf-compiler
       - run: >-
           LESSOR_SIM_SEEDS=500 cargo test --release --package lessor-etcd-sim --features etcd-client
-          -- --skip reports:: --skip warnings::
+          -- --skip holders:: --skip reports:: --skip warnings::

@@ -3,7 +3,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::string::String;
 
-use proptest::test_runner::{Config as ProptestConfig, RngSeed};
+pub(crate) use test_support::seeds::proptest_config;
 
 #[test]
 #[cfg(target_os = "linux")]
@@ -21,14 +21,5 @@ pub(crate) fn panic_message(check: impl FnOnce()) -> String {
     match panic.downcast::<String>() {
         Ok(text) => *text,
         Err(panic) => (*panic.downcast::<&str>().expect("a check panics with a text")).into(),
-    }
-}
-
-/// Returns proptest settings that generate the same cases in each run, and write no regression file.
-pub(crate) fn fixed_seed() -> ProptestConfig {
-    ProptestConfig {
-        failure_persistence: None,
-        rng_seed: RngSeed::Fixed(47),
-        ..ProptestConfig::default()
     }
 }

@@ -1,16 +1,20 @@
-//! Runs a law on inputs from a fixed seed.
+//! Runs a law on one input for each seed.
 
 use std::fmt::Debug;
+use std::ops::Range;
 use std::panic::{self, AssertUnwindSafe};
 
 use quickcheck::{Arbitrary, Gen};
+
+use crate::harness::only_seed;
+use crate::seeds;
 
 /// The result of a law for one input.
 pub type Outcome = Result<(), String>;
 
 /// Panics with the shrunk counterexample, if there is one.
 pub fn holds<A: Arbitrary + Debug>(cases: usize, law: fn(&A) -> Outcome) {
-    let Some((mut input, mut broken)) = find(cases, law) else { return };
+    let Some((seed, mut input, mut broken)) = find(seeds::or(0..cases as u64), law) else { return };
     let mut smaller = input.shrink();
     while let Some(next) = smaller.next() {
         if let Err(still_broken) = check_law(law, &next) {
@@ -19,21 +23,22 @@ pub fn holds<A: Arbitrary + Debug>(cases: usize, law: fn(&A) -> Outcome) {
             broken = still_broken;
         }
     }
-    panic!("{broken}\nof {input:?}");
+    panic!("{broken}\nof {input:?}\nreplay it with {}", only_seed(seed));
 }
 
 /// Panics unless some input violates the law with this message.
 #[track_caller]
 pub fn assert_refuted<A: Arbitrary + Debug>(cases: usize, words: &str, law: fn(&A) -> Outcome) {
-    let (input, broken) = find(cases, law).expect("something breaks the law");
+    let (_, input, broken) = find(0..cases as u64, law).expect("something breaks the law");
     assert!(broken.contains(words), "not in the words {words:?}: {broken}\nof {input:?}");
 }
 
-/// The first counterexample and its message. Inputs depend only on the seed.
-fn find<A: Arbitrary>(cases: usize, law: fn(&A) -> Outcome) -> Option<(A, String)> {
-    let mut g = Gen::from_size_and_seed(SIZE, SEED);
-    let mut inputs = std::iter::repeat_with(|| A::arbitrary(&mut g)).take(cases);
-    inputs.find_map(|input| check_law(law, &input).err().map(|broken| (input, broken)))
+/// The first counterexample, with its seed and its message.
+fn find<A: Arbitrary>(mut seeds: Range<u64>, law: fn(&A) -> Outcome) -> Option<(u64, A, String)> {
+    seeds.find_map(|seed| {
+        let input = A::arbitrary(&mut Gen::from_size_and_seed(SIZE, seed));
+        check_law(law, &input).err().map(|broken| (seed, input, broken))
+    })
 }
 
 /// A panic counts as a violation with the panic's message.
@@ -51,4 +56,3 @@ pub fn ensure(holds: bool, broken: impl FnOnce() -> String) -> Outcome {
 
 /// The maximum length of generated lists.
 const SIZE: usize = 40;
-const SEED: u64 = 47;

@@ -1,4 +1,4 @@
-//! What the tests of several crates share. A module that has dependencies is behind a feature of its name.
+//! What the tests of several crates share. A module with large dependencies is behind a feature of its name.
 
 #[cfg(feature = "certificates")]
 pub mod certificates;
@@ -11,6 +11,16 @@ pub mod hang;
 pub mod imports;
 #[cfg(feature = "laws")]
 pub mod laws;
+pub mod machine;
 pub mod ports;
+pub mod seeds;
 #[cfg(feature = "timing")]
 pub mod timing;
+
+// The simulator builds only with `--cfg madsim`, so the other crates' tests share these files instead of depending on it.
+#[path = "../../sim/src/model/harness.rs"]
+#[allow(dead_code, reason = "the simulator uses the rest")]
+mod harness;
+#[path = "../../sim/src/model/shell.rs"]
+#[allow(dead_code, reason = "the simulator uses the rest")]
+mod shell;

@@ -8,6 +8,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 #[expect(clippy::disallowed_methods, reason = "keeps concurrent test runs apart")]
 pub fn free_address() -> String {
     static NEXT: AtomicU32 = AtomicU32::new(0);
+    // Each core runs a test, and their clusters together exceed the usual soft limits.
+    crate::machine::raise_open_files();
     let first = std::process::id() % 40 * 500;
     let next_port = || 10_000 + (first + NEXT.fetch_add(1, Ordering::Relaxed)) % 20_000;
     let mut addresses = std::iter::repeat_with(|| format!("127.0.0.1:{}", next_port()));

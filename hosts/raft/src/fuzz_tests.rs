@@ -1,4 +1,4 @@
-//! Mutation fuzzing of everything that decodes bytes from the peer port. `FUZZ_CASES` sets the number of inputs.
+//! Mutation fuzzing of everything that decodes bytes from the peer port. Each seed is one input.
 
 use lessor::MemberId;
 use rand_chacha::ChaCha8Rng;
@@ -22,10 +22,8 @@ fn mutants(prepare: fn(Vec<u8>) -> Vec<u8>) -> impl Iterator<Item = Vec<u8>> {
 }
 
 /// Frames with a few bytes changed, inserted, removed or spliced in from another one.
-#[expect(clippy::disallowed_methods, reason = "sets only how many seeds run")]
 pub(crate) fn mutants_of(corpus: Vec<Vec<u8>>) -> impl Iterator<Item = Vec<u8>> {
-    let cases = std::env::var("FUZZ_CASES").map_or(30_000, |cases| cases.parse().unwrap());
-    (0..cases).map(move |seed| {
+    test_support::seeds::or(0..30_000).map(move |seed| {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let mut below = |end: usize| random.next_u32() as usize % end;
         let mut bytes = corpus[below(corpus.len())].clone();

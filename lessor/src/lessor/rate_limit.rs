@@ -57,10 +57,10 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::test_util::fixed_seed;
+    use crate::test_util::proptest_config;
 
     proptest! {
-        #![proptest_config(fixed_seed())]
+        #![proptest_config(proptest_config())]
 
         /// The model sums the window that ends at `now`, at every instant.
         #[test]

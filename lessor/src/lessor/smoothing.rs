@@ -85,10 +85,10 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::test_util::fixed_seed;
+    use crate::test_util::proptest_config;
 
     proptest! {
-        #![proptest_config(fixed_seed())]
+        #![proptest_config(proptest_config())]
 
         /// Thousands of leases, many with equal or clustered due times.
         #[test]

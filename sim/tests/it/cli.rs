@@ -332,6 +332,9 @@ fn list_properties() {
 
 #[test]
 fn custom_bugs_injected_in_copy() {
+    if !test_support::machine::has_program("git") {
+        return;
+    }
     let repository = tempfile::tempdir().expect("a temporary directory");
     let mine = repository.path().join("mine");
     let write = |name: &str, text: &str| {

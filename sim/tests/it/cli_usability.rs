@@ -9,6 +9,7 @@ use std::process::{Command, Output, Stdio};
 
 use lessor_sim::scenario::{MOST_BYTES, Scenario, ScenarioError};
 use tempfile::TempDir;
+use test_support::machine;
 
 const CLEAN: &str = "scenarios/grant-renew-expire.toml";
 
@@ -255,7 +256,7 @@ fn shrinking_preserves_failed_expectation() {
     let short = directory.path().join("short.toml").display().to_string();
     let (code, text, errors) = sim(&["shrink", &wrong, "-o", &short, "--time", "1h"]);
     assert_eq!(code, 1, "{errors}");
-    assert!(text.contains("lease 7 is present, which was not expected"), "{text}");
+    assert!(text.contains("expected lease 7 to be absent, but lease 7 is present"), "{text}");
     let short = Scenario::load(Path::new(&short)).expect("it is well-formed");
     assert_eq!((short.steps.len(), short.expects.len()), (1, 1));
 }
@@ -289,8 +290,7 @@ fn second_ctrl_c_exits_immediately() {
     let mut child = command(&["run", &long]).stderr(Stdio::piped()).spawn().expect("it runs");
     let id = child.id().to_string();
     let interrupt = || {
-        let status = Command::new("kill").args(["-INT", &id]).status();
-        assert!(status.expect("there is a kill").success());
+        machine::signal("INT", &id);
     };
     let errors = child.stderr.take().expect("it is piped");
     let mut lines = BufReader::new(errors).lines();
@@ -314,13 +314,16 @@ fn failures_are_reported_immediately() {
     let (_directory, wrong) = file("wrong.toml", FAILING);
     let (code, text, errors) = sim(&["run", CLEAN, &wrong]);
     assert_eq!(code, 1);
-    let finding = "line 3: at 5.000 member 1 is primary, which was not expected";
+    let finding = "line 3: at 5.000 expected no member to be primary, but member 1 is primary";
     let news = format!(
-        "lessor-sim: safety: wrong: {finding}\n\
+        "lessor-sim: expectation failed: wrong: {finding}\n\
          lessor-sim:   reproduce with: cargo sim replay {wrong} --seed 0\n"
     );
     assert!(errors.contains(&news), "{errors}");
-    assert!(last_line(&text).starts_with("safety: 2 scenarios: 1 clean, 1 failed; "), "{text}");
+    assert!(
+        last_line(&text).starts_with("expectation failed: 2 scenarios: 1 clean, 1 failed; "),
+        "{text}"
+    );
     let (_, text, _) = sim(&["fuzz", "--seeds", "2"]);
     assert!(last_line(&text).starts_with("clean: 2 seeds: 2 clean, 0 failed; "), "{text}");
 }
@@ -334,7 +337,7 @@ fn failure_ends_with_commands_and_verdict() {
     {
         let (_, text, _) = sim(&[arguments, &[&wrong]].concat());
         assert!((2..=3).contains(&text.matches("cargo sim ").count()), "{text}");
-        assert!(last_line(&text).contains("safety"), "{text}");
+        assert!(last_line(&text).contains("expectation failed"), "{text}");
     }
 }
 
@@ -552,6 +555,9 @@ fn already_injected_bug_is_reported() {
         diff --git a/code.rs b/code.rs\n--- a/code.rs\n+++ b/code.rs\n@@ -1,6 +1,7 @@\n fn one() {\n     \
         a();\n     b();\n+    bug();\n     c();\n     d();\n }\n";
     write(bugs.join("07-a-bug.patch"), patch);
+    if !machine::has_program("git") {
+        return;
+    }
     let init = Command::new("git").args(["init", "--quiet"]).current_dir(directory.path()).status();
     assert!(init.expect("git is installed").success());
     let check = || {
@@ -570,6 +576,9 @@ fn already_injected_bug_is_reported() {
 
 #[test]
 fn printed_bisect_command_finds_commit() {
+    if !machine::has_program("git") {
+        return;
+    }
     let (_directory, wrong) = file("wrong.toml", FAILING);
     let (_, text, _) = sim(&["run", &wrong, "--verbose"]);
     let run = text.lines().find(|line| line.contains("git bisect run ")).expect("it is printed");
@@ -578,27 +587,30 @@ fn printed_bisect_command_finds_commit() {
         "set -e; mkdir bin; printf '#!/bin/sh\\nexit $(cat code)\\n' >bin/cargo; chmod +x bin/cargo
          export PATH=\"$PWD/bin:$PATH\" GIT_CONFIG_GLOBAL=/dev/null; git init --quiet .
          git config user.name test; git config user.email test@localhost
-         for code in 0 0 101 2 0 1 3 2 1; do
+         for code in 0 0 101 2 0 1 3 2 3; do
              echo $code >code; git add code; git commit --quiet --allow-empty -m \"exits with $code\"
          done
-         git bisect start HEAD HEAD~8; {run}"
+         git bisect start HEAD HEAD~8; {run}
+         git log -1 --format=%s refs/bisect/bad"
     );
     let directory = tempfile::tempdir().expect("a temporary directory");
     let mut git = Command::new("sh");
     let (code, text, errors) =
         printed(git.args(["-c", &script]).current_dir(&directory).output().expect("sh runs"));
     assert_eq!(code, 0, "{text}{errors}");
-    let (_, found) = text.split_once("is the first bad commit").expect("it is found");
-    assert!(found.contains("exits with 1"), "{text}");
+    assert_eq!(text.lines().last(), Some("exits with 1"), "{text}");
 }
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs util-linux's script")]
 fn terminal_replay_uses_pager() {
+    if !machine::has_program("script") {
+        return;
+    }
     let replay = |more: &str| {
-        let program = env!("CARGO_BIN_EXE_lessor-sim");
         let mut terminal = Command::new("script");
-        let command = format!("{program} replay {CLEAN} {more}");
+        terminal.env("SHELL", "/bin/sh").env("SIM", env!("CARGO_BIN_EXE_lessor-sim"));
+        let command = format!("\"$SIM\" replay {CLEAN} {more}");
         terminal.args(["--quiet", "--return", "--command", &command, "/dev/null"]);
         terminal.current_dir(root()).env("PAGER", "sed 's/^/paged: /'").stdin(Stdio::null());
         printed(terminal.output().expect("util-linux is installed"))

@@ -146,7 +146,7 @@ const SETTLED: u64 = 10_000_000_000;
 fn events_are_causally_ordered() {
     let mut read = 0;
     let mut mistakes = Vec::new();
-    for seed in 0..seeds() {
+    for seed in test_support::seeds::or(0..40) {
         let scenario = lessor_sim::generate::generate(seed);
         if scenario.herds.iter().any(|herd| herd.leases > 200) {
             continue;
@@ -178,12 +178,6 @@ fn message_cause_matches_sender() {
         assert!(causes.contains_key(&kind), "{causes:?}");
     }
     assert!(causes[&Some("recv")] > causes[&None], "{causes:?}");
-}
-
-/// The number of seeds; `EVENTS_SEEDS` overrides it.
-#[expect(clippy::disallowed_methods, reason = "it only sets the number of seeds")]
-fn seeds() -> u64 {
-    std::env::var("EVENTS_SEEDS").map_or(40, |seeds| seeds.parse().expect("a number of seeds"))
 }
 
 /// The fields that docs/reference/events.md has for each kind, by its row of the table.

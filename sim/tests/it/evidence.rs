@@ -114,13 +114,11 @@ fn gdb_stops_before_an_input() {
     assert!(text.contains("hit Breakpoint 1") && text.contains("Driver"), "{text}{errors}");
 }
 
-/// A debugger that prints the stack at the breakpoint. Without gdb the tests are skipped, unless `CI` is set.
+/// A debugger that prints the stack at the breakpoint.
 #[cfg(target_os = "linux")]
-#[expect(clippy::disallowed_methods, reason = "which programs a machine has differs")]
 pub(crate) fn gdb() -> Option<&'static str> {
-    let is_installed = std::process::Command::new("gdb").arg("--version").output().is_ok();
-    assert!(is_installed || std::env::var_os("CI").is_none(), "run: apt-get install gdb");
-    is_installed.then_some(
-        r#"gdb -batch -ex "break $(nm "$1" | grep -o '_.*8debugger10breakpoint.*')" -ex run -ex backtrace --args"#,
+    test_support::machine::requested_program("LESSOR_TEST_GDB")?;
+    Some(
+        r#""$LESSOR_TEST_GDB" -batch -ex "break $(nm "$1" | grep -o '_.*8debugger10breakpoint.*')" -ex run -ex backtrace --args"#,
     )
 }

@@ -1,6 +1,6 @@
 //! The timeline in a real browser: it runs its self-test there, which must fail for a broken page.
 //!
-//! Without a browser these tests are skipped, unless `CI` is set. `.ci/run` installs one.
+//! These tests are skipped unless `LESSOR_TEST_BROWSER` names a Chromium, as in `.ci/run`.
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};
@@ -55,20 +55,8 @@ fn unopened() -> String {
     events
 }
 
-/// A browser, if there is one.
-#[expect(clippy::disallowed_methods, reason = "which programs a machine has differs")]
 fn browser() -> Option<PathBuf> {
-    let names = ["chromium", "chromium-browser", "google-chrome"];
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let found = std::env::split_paths(&path)
-        .flat_map(|directory| names.map(|name| directory.join(name)))
-        .chain(["/Applications/Google Chrome.app/Contents/MacOS/Google Chrome".into()])
-        .find(|program| program.is_file());
-    assert!(
-        found.is_some() || std::env::var_os("CI").is_none(),
-        "the timeline tests need a browser; run: apt-get install chromium"
-    );
-    found
+    test_support::machine::requested_program("LESSOR_TEST_BROWSER").map(PathBuf::from)
 }
 
 /// The result of a page's self-test, for a window size and a URL fragment.

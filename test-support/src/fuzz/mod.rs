@@ -8,7 +8,6 @@ use std::any::type_name;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::fmt::{Debug, Write as _};
-use std::ops::Range;
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::Once;
 use std::time::{Duration, Instant};
@@ -18,13 +17,11 @@ use proptest::test_runner::{Config, TestCaseError, TestError, TestRunner};
 
 use self::case::Step;
 pub use self::case::{Case, Offers, when};
+use crate::harness::{self, Record, SEEDS, SHRINK, chosen_seeds};
+use crate::shell::quote_path;
 
 mod case;
 
-/// The seeds to run: a count, or a range such as `100..200`. A simulation reads the same variable.
-const SEEDS: &str = "LESSOR_SIM_SEEDS";
-/// `0` turns shrinking off, as for a simulation.
-const SHRINK: &str = "LESSOR_SIM_SHRINK";
 /// No further seed starts after this many milliseconds.
 const MILLIS: &str = "LESSOR_FUZZ_MILLIS";
 
@@ -86,8 +83,10 @@ impl Fuzzer {
         for seed in chosen.clone().unwrap_or(0..self.seeds).take_while(|_| start.elapsed() < time) {
             let mut case = Case::drawn(seed, self.steps);
             if let Some(failure) = check(fuzzer, &mut case) {
-                // `cargo sim bugs` waits for this line.
-                println!("seed {seed}: {}", failure.message.lines().next().unwrap_or_default());
+                let finding = failure.message.lines().next().unwrap_or_default().to_owned();
+                println!("seed {seed}: {finding}");
+                Record::Failed { seed, id: String::new(), title: String::new(), finding }
+                    .write()?;
                 return Err(report(fuzzer, test, seed, case.into_steps(), &failure)?);
             }
             reached.append(&mut case.reached.borrow_mut());
@@ -100,7 +99,7 @@ impl Fuzzer {
             (_, None) if count == self.seeds && !missed.is_empty() => {
                 Err(format!("no seed reaches {missed:?}"))
             }
-            _ => Ok(()),
+            _ => Record::Clean { seeds: count }.write(),
         }
     }
 }
@@ -141,12 +140,18 @@ fn report<A: Copy + Debug + Eq>(
     for line in case.into_words() {
         let _ = writeln!(text, "  {line}");
     }
-    let package =
-        std::env::var("CARGO_PKG_NAME").map_or("--workspace".into(), |it| format!("-p {it}"));
-    let end = seed.saturating_add(1);
-    Ok(format!(
-        "{text}replay: {SEEDS}={seed}..{end} cargo test {package} --tests -- --exact {test}"
-    ))
+    Ok(format!("{text}replay: {} {}", harness::only_seed(seed), replay_command(test)))
+}
+
+/// The command that runs a test of this build. Another selection of packages would have other features, so if cargo's
+/// arguments are unknown, it names the test program.
+fn replay_command(test: &str) -> String {
+    match harness::cargo_arguments() {
+        Some(arguments) => harness::test_command(&arguments, Some(test)),
+        None => {
+            format!("{} --exact {test}", quote_path(std::env::current_exe().unwrap_or_default()))
+        }
+    }
 }
 
 /// Removes steps until each of the others is needed.
@@ -200,13 +205,6 @@ fn on_own_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
         work()
     };
     std::thread::scope(|scope| scope.spawn(work).join()).expect("each case catches its panic")
-}
-
-fn chosen_seeds() -> Result<Option<Range<u64>>, String> {
-    let Ok(text) = std::env::var(SEEDS) else { return Ok(None) };
-    let (start, end) = text.split_once("..").unwrap_or(("0", &text));
-    let seeds = start.parse().and_then(|start| Ok(Some(start..end.parse()?)));
-    seeds.map_err(|_| format!("{SEEDS} is {text:?}; use a count, or a range such as 100..200"))
 }
 
 fn variable(name: &str) -> Result<Option<u64>, String> {

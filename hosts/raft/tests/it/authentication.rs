@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use lessor::{MemberId, Request};
 use lessor_raft::Config;
+use test_support::machine;
 use test_support::timing::{assert_timely, within};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -34,11 +35,14 @@ async fn unauthenticated_peers_rejected() {
     assert_eq!(cut, "malformed handshake");
 
     // More connections than a member accepts at once. If they had to time out first, a peer would wait behind them for
-    // 6 s. Only the last thousand stay open, to respect common descriptor limits; the member has closed the others by
-    // then.
+    // 6 s. Only the newest stay open; the member has closed the others by then.
+    if !machine::has_open_files(1_024) {
+        return;
+    }
+    let kept = 1_000.min(machine::raise_open_files() / 4);
     let mut idle = VecDeque::new();
     for _ in 0..10_000 {
-        if idle.len() == 1_000 {
+        if idle.len() == kept {
             idle.pop_front();
         }
         idle.push_back(TcpStream::connect(&group.addresses[0].1).await.unwrap());

@@ -139,10 +139,10 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::test_util::fixed_seed;
+    use crate::test_util::proptest_config;
 
     proptest! {
-        #![proptest_config(fixed_seed())]
+        #![proptest_config(proptest_config())]
 
         /// Uses many colliding hashes and a small table, so that probes cross tombstones.
         #[test]

@@ -132,10 +132,10 @@ mod tests {
     use super::*;
     use crate::Ttl;
     use crate::lessor::table::Table;
-    use crate::test_util::fixed_seed;
+    use crate::test_util::proptest_config;
 
     proptest! {
-        #![proptest_config(fixed_seed())]
+        #![proptest_config(proptest_config())]
 
         #[test]
         fn incremental_orders_match_table(

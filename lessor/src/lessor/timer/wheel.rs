@@ -362,10 +362,10 @@ mod tests {
 
     use super::*;
     use crate::LeaseId;
-    use crate::test_util::{fixed_seed, panic_message};
+    use crate::test_util::{panic_message, proptest_config};
 
     proptest! {
-        #![proptest_config(fixed_seed())]
+        #![proptest_config(proptest_config())]
 
         #[test]
         fn wheel_matches_sorted_map(steps in vec_of(step(), 1..120)) {

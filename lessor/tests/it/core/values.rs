@@ -16,14 +16,9 @@ use lessor::{
     StateAt, Term, Ticket, Ttl,
 };
 use proptest::prelude::*;
-use proptest::test_runner::RngSeed;
 
 proptest! {
-    #![proptest_config(ProptestConfig {
-        failure_persistence: None,
-        rng_seed: RngSeed::Fixed(47),
-        ..ProptestConfig::default()
-    })]
+    #![proptest_config(test_support::seeds::proptest_config())]
 
     #[test]
     fn display_round_trips(number in any::<i64>(), bits in 0_u32..64) {

@@ -429,9 +429,7 @@ fn unwritable_directory_is_reported() {
     // Root can write to any directory on a disk, but cannot create files here.
     let directory = Path::new("/sys");
     if !directory.exists() {
-        // The test harness would hide what a macro prints.
-        std::io::Write::write_all(&mut std::io::stderr(), b"\nskipped: this system has no /sys\n")
-            .unwrap();
+        test_support::machine::skip("this system has no /sys");
         return;
     }
     let refused = RedbBackend::open(directory.join("leases.redb")).unwrap_err();

@@ -188,6 +188,9 @@ fn call_to_another_client_needs_a_timeout() {
 #[test]
 fn many_seeds_share_few_descriptors() {
     const NAME: &str = "application::sockets::many_seeds_share_few_descriptors";
+    if !test_support::machine::has_open_files(1_024) {
+        return;
+    }
     if std::env::var_os("LESSOR_SIM_THREADS").is_none_or(|threads| threads != "64") {
         let output = std::process::Command::new("sh")
             .args(["-c", r#"ulimit -n 1024 && exec "$0" --exact "$1""#])

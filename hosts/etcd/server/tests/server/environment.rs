@@ -68,6 +68,6 @@ async fn unread_log_is_dropped() {
     assert_eq!(server.http("GET /livez", "").await.0, 200);
     put(&server, "a", "", 0).await;
     let id = child.id().unwrap().to_string();
-    tokio::process::Command::new("kill").arg(id).status().await.unwrap();
+    test_support::machine::signal("TERM", &id);
     assert!(within(child.wait()).await.unwrap().code().is_some());
 }

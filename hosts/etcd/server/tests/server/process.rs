@@ -10,6 +10,7 @@ use lessor_etcd::proto::etcdserverpb::{
 };
 use serde_json::Value;
 use tempfile::TempDir;
+use test_support::machine;
 use test_support::ports::free_address;
 use test_support::timing;
 use tokio::io::{
@@ -54,12 +55,7 @@ pub(crate) async fn on_small_disk(directory: &Path, prepare: &str) -> Option<Com
         command
     };
     if !command("true").status().await.is_ok_and(|status| status.success()) {
-        // The test harness would hide what a macro prints.
-        std::io::Write::write_all(
-            &mut std::io::stderr(),
-            b"\nskipped: this user cannot mount a tmpfs\n",
-        )
-        .unwrap();
+        machine::skip("this user cannot mount a tmpfs");
         return None;
     }
     Some(command(env!("CARGO_BIN_EXE_lessor-server")))
@@ -144,7 +140,7 @@ impl Server {
 
     pub(crate) async fn send(&self, name: &str) {
         let id = self.process_id().to_string();
-        assert!(Command::new("kill").args(["-s", name, &id]).status().await.unwrap().success());
+        machine::signal(name, &id);
     }
 
     pub(crate) async fn exit(&mut self) -> ExitStatus {

@@ -1,7 +1,7 @@
 //! Random faults under load. Besides the workload's checks: while a healthy majority is connected, the cluster serves,
 //! and no keep-alive at a healthy member is lost.
 //!
-//! `TORTURE_ROUNDS` sets the number of faults, and `TORTURE_SEED` picks them.
+//! `TORTURE_ROUNDS` sets the number of faults, and the first seed of `LESSOR_SIM_SEEDS` picks them.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -9,6 +9,7 @@ use std::time::{Duration, SystemTime};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 use test_support::timing::eventually;
+use test_support::{machine, seeds};
 use tokio::process::Command;
 use tokio::time::sleep;
 
@@ -55,9 +56,9 @@ const GUARDS: Op = Op::Guard(10);
 #[tokio::test(flavor = "multi_thread")]
 async fn guarantees_hold_under_random_faults() {
     let rounds = number("TORTURE_ROUNDS").unwrap_or(20);
-    let seed = number("TORTURE_SEED")
-        .unwrap_or_else(|| SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs());
-    println!("TORTURE_ROUNDS={rounds} TORTURE_SEED={seed}");
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs();
+    let seed = seeds::or(now..now + 1).start;
+    println!("TORTURE_ROUNDS={rounds} LESSOR_SIM_SEEDS={seed}..{}", seed + 1);
     let mut random = ChaCha8Rng::seed_from_u64(seed);
     let mut below = |end: usize| random.next_u32() as usize % end;
     let cluster = Arc::new(Cluster::start(current(), true).await);
@@ -117,13 +118,13 @@ async fn inject(
             }
         }
         Fault::Pause => {
-            run("kill", &["-STOP", &cluster.pid(victim)]).await;
+            machine::signal("STOP", &cluster.pid(victim));
             endure.await;
-            run("kill", &["-CONT", &cluster.pid(victim)]).await;
+            machine::signal("CONT", &cluster.pid(victim));
         }
         Fault::DiskFull => {
             // Growing the file fails, and so do some writes within it.
-            if cfg!(target_os = "linux") {
+            if machine::has_program("prlimit") {
                 let limit = format!("--fsize={}", cluster.file_bytes(victim) * percent / 100);
                 run("prlimit", &["--pid", &cluster.pid(victim), &limit]).await;
             }
