@@ -1,7 +1,5 @@
 //! What the report of a failure shows, and how it leads to a debugger.
 
-use std::process::Stdio;
-
 use crate::cli_usability::{command, file, printed, sim};
 
 /// A lease of 10 s on three members, with these steps, which is expected to be gone at 39 s.
@@ -108,8 +106,9 @@ fn gdb_stops_before_an_input() {
     let Some(gdb) = gdb() else { return };
     let (_directory, path) = file("failing.toml", &demoted());
     let mut replay = command(&["replay", &path, "--break", "  |  4.000  1 F  role  demoted"]);
-    let (_, text, errors) =
-        printed(replay.env("LESSOR_SIM_DEBUGGER", gdb).stdin(Stdio::null()).output().unwrap());
+    let (_, text, errors) = printed(
+        replay.env("LESSOR_SIM_DEBUGGER", gdb).stdin(std::process::Stdio::null()).output().unwrap(),
+    );
     assert!(errors.contains("stopping before 4.000 1 F role demoted"), "{errors}");
     assert!(text.contains("hit Breakpoint 1") && text.contains("Driver"), "{text}{errors}");
 }

@@ -30,7 +30,7 @@ impl System {
         Self { link, sync: sync_directory, cache_bytes: CACHE_BYTES.get() }
     }
 
-    #[cfg(test)]
+    #[cfg(all(test, target_os = "linux"))]
     pub(super) fn with_sync(sync: SyncDirectory) -> Self {
         Self { sync, ..Self::new() }
     }

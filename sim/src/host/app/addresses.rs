@@ -1,4 +1,8 @@
 //! The host names, IP addresses and ports of the simulated machines.
+#![cfg_attr(
+    not(target_os = "linux"),
+    allow(dead_code, reason = "sockets are simulated only on Linux")
+)]
 
 use std::collections::BTreeMap;
 use std::io;

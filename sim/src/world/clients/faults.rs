@@ -83,6 +83,10 @@ impl World {
         true
     }
 
+    #[cfg_attr(
+        not(target_os = "linux"),
+        allow(dead_code, reason = "signals are simulated only on Linux")
+    )]
     pub(crate) fn catch_sigterm(&mut self) {
         self.clients.catch_sigterm = true;
         self.clients.survey(Survey::record_stop_handler);

@@ -126,6 +126,10 @@ impl Clients {
         self.exits = exits;
     }
 
+    #[cfg_attr(
+        not(target_os = "linux"),
+        allow(dead_code, reason = "system calls are simulated only on Linux")
+    )]
     pub(crate) fn turns(&self) -> u64 {
         self.turns
     }
