@@ -43,37 +43,37 @@ pub(super) enum Bug {
 impl Bug {
     /// Each bug with the message that must report it. The model is disabled unless that is [`THE_MODEL`].
     pub(super) const BUGS: [(Self, &str); 26] = [
-        (Self::FastClock, "early at"),
-        (Self::SlowClock, "comes one at"),
-        (Self::LateWake, "wants to be called"),
-        (Self::LostAnswer, "renews wait for ever"),
-        (Self::SecondAnswer, "is answered once"),
-        (Self::EarlyAnswer, "cuts the promise"),
+        (Self::FastClock, "expected no effect before its timer"),
+        (Self::SlowClock, "expected a later timer"),
+        (Self::LateWake, "when work is due"),
+        (Self::LostAnswer, "still unanswered"),
+        (Self::SecondAnswer, "expected one answer"),
+        (Self::EarlyAnswer, "a checkpoint in flight can shorten"),
         (Self::WrongAnswer, THE_MODEL),
-        (Self::LostWrite, "the writes fold to the state"),
-        (Self::SecondWrite, "was written already"),
+        (Self::LostWrite, "after all writes"),
+        (Self::SecondWrite, "expected a change"),
         (Self::LostBatch, THE_MODEL),
         (Self::SecondBatch, "one batch at a time"),
-        (Self::EmptyBatch, "a batch is never empty"),
-        (Self::LongBatch, "leave in the window"),
+        (Self::EmptyBatch, "an empty batch"),
+        (Self::LongBatch, "leases expire within"),
         (Self::ReversedBatch, THE_MODEL),
-        (Self::LostRangeDelete, "the writes fold to the state"),
-        (Self::LateRangeDelete, "items go first"),
-        (Self::EmptyRangeDelete, "there is something to delete"),
-        (Self::StrayRangeDelete, "only a revoke deletes"),
-        (Self::ReversedRangeDelete, "in ascending order"),
+        (Self::LostRangeDelete, "after all writes"),
+        (Self::LateRangeDelete, "expected the items first"),
+        (Self::EmptyRangeDelete, "an empty range delete"),
+        (Self::StrayRangeDelete, "expected that only in its revoke"),
+        (Self::ReversedRangeDelete, "the revoke deletes"),
         (Self::LostCheckpoint, THE_MODEL),
-        (Self::ShortExtension, "what is left of lease"),
+        (Self::ShortExtension, "the remaining time of lease"),
         (Self::LostHold, THE_MODEL),
-        (Self::AcceptedSnapshot, "that contradicts itself is refused"),
-        (Self::WriteOfARecovery, "recovering writes nothing"),
-        (Self::OtherDigest, "the same state has the same digest"),
-        (Self::ConstantDigest, "another state has another digest"),
+        (Self::AcceptedSnapshot, "accepts a corrupt snapshot"),
+        (Self::WriteOfARecovery, "expected no write"),
+        (Self::OtherDigest, "as after a recovery"),
+        (Self::ConstantDigest, "expected two digests"),
     ];
 }
 
 /// The message for a result or an effect that differs from the model.
-pub(super) const THE_MODEL: &str = "the model says otherwise";
+pub(super) const THE_MODEL: &str = "expected that it";
 
 /// A core whose inputs and effects pass through an injected bug.
 pub(super) struct Adapter {

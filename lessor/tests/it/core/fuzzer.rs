@@ -1,6 +1,7 @@
 //! Random calls to the core, compared with the reference model. The same harness must also detect each bug that is
 //! injected between it and the core.
 
+use std::convert::identity;
 use std::time::Duration;
 
 use lessor::{
@@ -12,6 +13,7 @@ use test_support::fuzz::{Case, Fuzzer, Offers, when};
 
 use super::bugs::{Bug, THE_MODEL};
 use super::harness::{Harness, IDS, ITEMS};
+use super::words::{self, assert_same, assert_state};
 
 const FUZZER: Fuzzer = Fuzzer {
     seeds: 1_000,
@@ -42,7 +44,7 @@ fn fuzzer() {
 fn injected_bugs_are_detected() {
     for (bug, rule) in Bug::BUGS {
         let is_found = FUZZER.finds(rule, |case| run(case, bug, rule == THE_MODEL));
-        assert!(is_found, "{bug:?} is found, by «{rule}»");
+        assert!(is_found, "no seed reports {bug:?} with «{rule}»");
     }
 }
 
@@ -81,7 +83,12 @@ fn run(case: &mut Case<Step>, bug: Bug, uses_model: bool) {
             millis(&[0, 50, 1_000, 4_000])
         });
     config.piece = case.pick(&[1, 2, 3]).try_into().unwrap();
-    case.say(|| format!("{config:?}"));
+    case.say(|| {
+        format!(
+            "{} revokes a second, retries after {:?}, checkpoints every {:?}, chunks of {}",
+            config.revoke_rate, config.retry_interval, config.checkpoint_interval, config.piece
+        )
+    });
     let mut harness = Harness::new(&config, case.one_in(2), bug, uses_model);
     while let Some(step) = case.next(|offers| offer(&harness, offers)) {
         case.reach(
@@ -90,6 +97,9 @@ fn run(case: &mut Case<Step>, bug: Bug, uses_model: bool) {
         );
         move_clock(case, &mut harness);
         take(case, &mut harness, step);
+        for effect in harness.effects.drain(..) {
+            case.say(|| format!("    {}", words::effect(&effect)));
+        }
         harness.reached.drain(..).for_each(|situation| case.reach(situation, true));
     }
     case.say(|| "all pending work finishes".to_owned());
@@ -158,7 +168,11 @@ fn take(case: &Case<Step>, harness: &mut Harness, step: Step) {
             let asked = (step == Step::LateRenew).then(|| {
                 Instant::from_nanos(harness.clock.saturating_sub(case.below(2_000) * MILLI))
             });
-            say(&format_args!("renews lease {id}, as asked at {}", asked.unwrap_or(now)));
+            let ticket = harness.tickets.len();
+            say(&format_args!(
+                "gets renew {ticket} of lease {id}, which arrived at {}",
+                asked.unwrap_or(now)
+            ));
             harness.renew(id, asked);
         }
         Step::ForgetRenew => {
@@ -175,23 +189,25 @@ fn take(case: &Case<Step>, harness: &mut Harness, step: Step) {
             say(&format_args!("is promoted, with an extension of {extend:?}"));
             harness.promote(extend);
         }
-        Step::Demote | Step::Hold | Step::Timeout => {
-            let input = if step == Step::Hold {
-                Input::HoldExpired(case.one_in(2))
-            } else if step == Step::Demote {
-                Input::Demote
-            } else {
-                Input::Timeout
-            };
-            say(&format_args!("gets {input:?}"));
-            harness.call(&input);
+        Step::Demote => {
+            say(&"is demoted");
+            harness.call(&Input::Demote);
+        }
+        Step::Hold => {
+            let holds = case.one_in(2);
+            say(&if holds { "pauses expired batches" } else { "resumes expired batches" });
+            harness.call(&Input::HoldExpired(holds));
+        }
+        Step::Timeout => {
+            say(&"its timer fires");
+            harness.call(&Input::Timeout);
         }
         Step::Recover => {
             say(&"recovers from a snapshot");
             harness.recover();
         }
         Step::RecoverBroken => {
-            say(&"gets a snapshot that contradicts itself");
+            say(&"gets a corrupt snapshot");
             harness.recover_broken();
         }
     }
@@ -260,20 +276,28 @@ fn snapshot_at_any_index_converges() {
         }
         let whole = fold(Lessor::new(&Config::default()), &log);
         for position in 0..=log.len() {
+            case.say(|| format!("a copy recovers after {position} commands, and applies the rest"));
             let (prefix, suffix) = log.split_at(position);
             let mut primary = Lessor::new(&Config::default());
             primary.promote(Instant::from_secs(1), Duration::from_secs(position as u64 % 3));
             let before = fold(primary, prefix);
             let mut recovered = Lessor::new(&config);
             recovered.recover(Instant::from_secs(5), &before.snapshot).expect("its own snapshot");
-            assert_eq!(recovered.digest(), before.digest);
+            assert_same("the recovered digest is", recovered.digest(), before.digest, identity);
             let after = fold(recovered, suffix);
-            assert_eq!(after.snapshot, whole.snapshot, "split at {position}");
-            assert_eq!(after.digest, whole.digest, "split at {position}");
-            assert!(
-                before.changes.iter().chain(&after.changes).eq(&whole.changes),
-                "split at {position}"
-            );
+            assert_state("the copy", &after.snapshot, &whole.snapshot);
+            assert_same("the copy's last digest is", after.digest, whole.digest, identity);
+            let changes = before.changes.iter().chain(&after.changes).zip(&whole.changes);
+            for (command, (actual, expected)) in log.iter().zip(changes) {
+                assert_same(
+                    format_args!("\"{command}\" has"),
+                    actual,
+                    expected,
+                    |(result, effects)| {
+                        format!("the result {result:?}, and {}", words::effects(effects))
+                    },
+                );
+            }
         }
     });
 }

@@ -1,15 +1,18 @@
 //! A host of the core, which compares each call with the [reference model](lessor_spec::Core).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::convert::identity;
 use std::time::Duration;
 
 use lessor::{
-    Checkpoint, Command, Config, Effect, Error, Input, Instant, Item, LeaseId, LeaseOrder,
-    LeaseRecord, Lessor, Snapshot, Ticket, Ttl, Write,
+    Checkpoint, Command, Config, Effect, Error, Input, Instant, Item, LeaseId, LeaseRecord, Lessor,
+    Snapshot, Ticket, Ttl, Write,
 };
-use lessor_spec::{Core, Expected, SECOND};
+use lessor_spec::{Core, Expected};
 
 use super::bugs::{Adapter, Bug, THE_MODEL};
+use super::reads;
+use super::words::{self, assert_same, assert_state, list, surplus, timer};
 
 pub(super) const IDS: [i64; 8] = [i64::MIN, -1, 1, 2, 3, 4, 1 << 40, i64::MAX];
 pub(super) const ITEMS: [&str; 6] =
@@ -25,7 +28,7 @@ pub(super) struct Harness {
     /// Checkpoints in flight, and batches whose revokes are in flight.
     pub(super) proposed: VecDeque<Vec<Checkpoint>>,
     pub(super) expired: VecDeque<Vec<LeaseId>>,
-    tickets: BTreeMap<Ticket, LeaseId>,
+    pub(super) tickets: BTreeMap<Ticket, LeaseId>,
     answers: BTreeMap<Ticket, Result<Ttl, Error>>,
     /// Cancelled renews.
     forgotten: BTreeSet<Ticket>,
@@ -37,8 +40,9 @@ pub(super) struct Harness {
     uses_model: bool,
     left: Vec<u64>,
     digests: BTreeMap<u64, Snapshot>,
-    /// The situations since the fuzzer last took them.
+    /// The situations and the effects since the fuzzer last took them.
     pub(super) reached: Vec<&'static str>,
+    pub(super) effects: Vec<Effect>,
 }
 
 impl Harness {
@@ -60,6 +64,7 @@ impl Harness {
             uses_model,
             digests: BTreeMap::new(),
             reached: Vec::new(),
+            effects: Vec::new(),
         }
     }
 
@@ -159,12 +164,18 @@ impl Harness {
         let effects = self.adapter.drain();
         if *input == Input::Timeout {
             let early = timeout.is_none_or(|at| self.model.now < at);
-            assert!(!early || effects.is_empty(), "early at {}: {effects:?}", self.model.now);
+            assert!(
+                !early || effects.is_empty(),
+                "with {}, the core {}; expected no effect before its timer",
+                timer(timeout),
+                words::effects(&effects)
+            );
             let timeout = self.adapter.poll_timeout();
             assert!(
                 timeout.is_none_or(|at| at > self.model.now),
-                "after a timeout at {} comes one at {timeout:?}",
-                self.model.now
+                "after a timeout at {} the core has {}; expected a later timer",
+                Instant::from_nanos(self.model.now),
+                timer(timeout)
             );
             self.reach("held", self.model.held && expected.expired.is_empty());
         }
@@ -206,14 +217,18 @@ impl Harness {
         }
         let expected = self.model.recover(self.clock);
         let result = self.adapter.recover(self.clock, &snapshot);
-        assert_eq!(result, Ok(()));
+        result.unwrap_or_else(|why| panic!("the core refuses a valid snapshot: {why}"));
         let mut effects = self.adapter.drain();
         if self.adapter.bug == Bug::WriteOfARecovery {
             let records = snapshot.leases.iter().copied();
             effects.extend(records.map(|record| Effect::Write(Write::PutLease(record))));
         }
         let changes = |effect: &Effect| matches!(effect, Effect::Write(_) | Effect::RangeDelete(_));
-        assert!(!effects.iter().any(changes), "recovering writes nothing: {effects:?}");
+        assert!(
+            !effects.iter().any(changes),
+            "a recovery {}; expected no write",
+            words::effects(&effects)
+        );
         self.check(&expected, Ok(()), effects, None, &Input::Demote);
     }
 
@@ -225,7 +240,7 @@ impl Harness {
             snapshot.items.push((Item::from("a"), LeaseId::new(1).unwrap()));
         }
         let result = self.adapter.recover(self.clock, &snapshot);
-        assert!(result.is_err(), "a snapshot that contradicts itself is refused");
+        assert!(result.is_err(), "the core accepts a corrupt snapshot; expected an error");
         let effects = self.adapter.drain();
         self.check(&Expected::nothing(), Ok(()), effects, None, &Input::Demote);
     }
@@ -241,25 +256,44 @@ impl Harness {
     ) {
         let mut found = Expected { result, ..Expected::nothing() };
         for effect in effects {
-            match effect {
+            let does = || words::effect(&effect);
+            match effect.clone() {
                 Effect::Write(write) => {
-                    let changes = self.write(write.clone());
-                    assert!(changes, "{write:?} was written already");
+                    let changes = self.write(write);
+                    assert!(changes, "the core {}, which is stored; expected a change", does());
                 }
                 Effect::RangeDelete(delete) => {
                     self.reach("range deletes", true);
-                    assert_eq!(Some(delete.lease), revoked, "only a revoke deletes");
-                    assert!(self.leases.contains_key(&delete.lease), "items go first");
+                    assert!(
+                        Some(delete.lease) == revoked,
+                        "the core {}; expected that only in its revoke",
+                        does()
+                    );
+                    assert!(
+                        self.leases.contains_key(&delete.lease),
+                        "lease {} is deleted before its items; expected the items first",
+                        delete.lease
+                    );
                     let held =
                         |(item, id): (&Item, &LeaseId)| (*id == delete.lease).then(|| item.clone());
                     let held: Vec<Item> = self.items.iter().filter_map(held).collect();
-                    assert_eq!(&delete.items, &held, "all items, in ascending order");
-                    assert!(!held.is_empty(), "there is something to delete");
+                    assert_same("the revoke deletes", &delete.items, &held, words::items);
+                    assert!(
+                        !held.is_empty(),
+                        "the core emits an empty range delete; expected none"
+                    );
                     self.items.retain(|_, id| *id != delete.lease);
                 }
                 Effect::Expired(batch) => {
-                    assert!(found.expired.is_empty(), "one batch at a time");
-                    assert!(!batch.leases.is_empty(), "a batch is never empty");
+                    assert!(
+                        found.expired.is_empty(),
+                        "the core also {}; expected one batch at a time",
+                        does()
+                    );
+                    assert!(
+                        !batch.leases.is_empty(),
+                        "the core emits an empty batch; expected none"
+                    );
                     self.left.extend(batch.leases.iter().map(|_| self.model.now));
                     self.reach("batches", true);
                     self.reach("long batches", batch.leases.len() > 1);
@@ -280,16 +314,19 @@ impl Harness {
                 }
                 Effect::Renewed { ticket, result } => {
                     let before = self.answers.insert(ticket, result);
-                    assert_eq!(before, None, "{ticket:?} is answered once");
+                    assert!(before.is_none(), "the core again {}; expected one answer", does());
                     found.answers.insert(ticket, result);
                 }
             }
+            self.effects.push(effect);
         }
         found.proposals.sort_unstable();
-        if self.uses_model {
-            let now = self.model.now;
-            assert_eq!(&found, expected, "{THE_MODEL} of {input:?} at {now}");
-        }
+        assert!(
+            !self.uses_model || found == *expected,
+            "the core {}; {THE_MODEL} {}",
+            words::outcome(&found),
+            words::outcome(expected)
+        );
         for (ticket, result) in &found.answers {
             let own = matches!(input,
                 Input::Renew { ticket: own, .. } | Input::RenewAsked { ticket: own, .. }
@@ -298,7 +335,10 @@ impl Harness {
             self.reach("late renews", result.is_ok() && !own);
             self.reach("refused renews", result.is_err());
             let cut = result.is_ok() && !self.noisy && self.is_in_flight(self.tickets[ticket]);
-            assert!(!cut, "no checkpoint in flight cuts the promise to {ticket:?} short");
+            assert!(
+                !cut,
+                "renew {ticket} succeeds, but a checkpoint in flight can shorten it; expected a wait"
+            );
         }
         self.compare();
     }
@@ -317,60 +357,43 @@ impl Harness {
         let core = &self.adapter.core;
         let model = &self.model;
         core.check();
-        assert_eq!(core.is_applying(), self.applying.is_some());
+        assert_same("`is_applying` returns", core.is_applying(), self.applying.is_some(), identity);
         if self.applying.is_some() {
             return;
         }
         let snapshot = core.snapshot();
-        assert_eq!(&snapshot, &model.snapshot());
+        assert_state("the core", &snapshot, &model.snapshot());
         let stored = Snapshot {
             leases: self.leases.values().copied().collect(),
             items: self.items.iter().map(|(item, id)| (item.clone(), *id)).collect(),
         };
-        assert_eq!(&snapshot, &stored, "the writes fold to the state");
-        assert_eq!(core.len(), model.leases.len());
-        assert_eq!(core.is_empty(), model.leases.is_empty());
-        assert_eq!(core.is_primary(), model.primary);
-        for item in ITEMS.map(Item::from) {
-            assert_eq!(core.lease_of(&item), model.items.get(&item).copied());
-        }
-        for id in IDS.map(|id| LeaseId::new(id).unwrap()) {
-            let row = model.leases.get(&id);
-            let expiry = row.filter(|_| model.primary).map(|row| row.expiry);
-            for at in [self.clock, model.now.saturating_add(SECOND)] {
-                let left = expiry.map(|expiry| expiry.saturating_sub(at.max(model.now)));
-                let remaining = core.remaining(Instant::from_nanos(at), id);
-                let left = left.map(Duration::from_nanos);
-                assert_eq!(remaining, left, "what is left of lease {id}");
-            }
-            let lease = core.lookup(id);
-            assert_eq!(lease.map(|lease| lease.record), row.map(|row| row.record(id)));
-            let expiry = expiry.map(Instant::from_nanos);
-            assert_eq!(lease.and_then(|lease| lease.expiry), expiry);
-            let items = model.items.iter().filter(|(_, holder)| **holder == id);
-            assert!(core.items(id).eq(items.map(|(item, _)| item)), "items of lease {id}");
-        }
-        let mut listed: Vec<_> = model.leases.iter().map(|(id, row)| (row.expiry, *id)).collect();
-        if model.primary {
-            listed.sort_unstable();
-        }
-        let listed: Vec<LeaseId> = listed.into_iter().map(|(_, id)| id).collect();
-        let found = core.leases(LeaseOrder::Expiry, None, usize::MAX);
-        assert_eq!(found.iter().map(|lease| lease.record.id).collect::<Vec<_>>(), listed);
+        assert_state("after all writes the store", &stored, &snapshot);
+        reads::compare(core, model, self.clock);
 
         if let Some(next) = model.next() {
             let timeout = self.adapter.poll_timeout();
             assert!(
                 timeout.is_some_and(|at| at <= next),
-                "something is due at {next}, and the lessor wants to be called at {timeout:?}"
+                "the core has {}; expected one by {}, when work is due",
+                timer(timeout),
+                Instant::from_nanos(next)
             );
         }
         let mut fresh = Lessor::new(&Config::default());
-        assert_eq!(fresh.recover(Instant::ZERO, &snapshot), Ok(()));
+        fresh.recover(Instant::ZERO, &snapshot).expect("a new core refuses this core's snapshot");
         let digest = self.adapter.digest(core);
-        assert_eq!(self.adapter.digest(&fresh), digest, "the same state has the same digest");
+        let fresh = self.adapter.digest(&fresh);
+        assert!(
+            digest == fresh,
+            "the digest is {digest:x}; expected {fresh:x}, as after a recovery"
+        );
         let other = self.digests.entry(digest).or_insert_with(|| snapshot.clone());
-        assert_eq!(&*other, &snapshot, "another state has another digest");
+        assert!(
+            *other == snapshot,
+            "a state with {} has the digest of one with {}; expected two digests",
+            surplus(&snapshot, other),
+            surplus(other, &snapshot)
+        );
     }
 
     /// Drains all pending work. Then no renew is pending, and the rate was never exceeded.
@@ -387,7 +410,11 @@ impl Harness {
                 break;
             }
             rounds += 1;
-            assert!(rounds < 300, "renews wait for ever");
+            assert!(
+                rounds < 300,
+                "renew {} is still unanswered after {rounds} retries; expected an answer",
+                list(self.waiting_renews().next())
+            );
             let timeout = self.adapter.poll_timeout().unwrap_or(0).min(u64::MAX / 2 + 1);
             // Long enough for a retry, and for the rate limit to admit another batch.
             let pause = self.model.retry.max(self.model.window());
@@ -402,14 +429,27 @@ impl Harness {
         }
         let mut answered: BTreeSet<Ticket> = self.answers.keys().copied().collect();
         for ticket in &self.forgotten {
-            assert!(answered.insert(*ticket), "{ticket:?} was forgotten, and is answered");
+            assert!(
+                answered.insert(*ticket),
+                "the cancelled renew {ticket} has an answer; expected none"
+            );
         }
-        assert!(answered.iter().eq(self.tickets.keys()), "every renew is answered");
+        assert!(
+            answered.iter().eq(self.tickets.keys()),
+            "the renews that have ended are {}; expected {}",
+            list(&answered),
+            list(self.tickets.keys())
+        );
         let limit = self.model.limit();
         let window = self.model.window();
         for (first, at) in self.left.iter().enumerate() {
             let together = self.left[first..].iter().take_while(|left| *left - at < window).count();
-            assert!(together <= limit, "{together} leave in the window from {at}");
+            assert!(
+                together <= limit,
+                "{together} leases expire within {:?} from {}; expected at most {limit}",
+                Duration::from_nanos(window),
+                Instant::from_nanos(*at)
+            );
         }
     }
 }

@@ -5,4 +5,6 @@ mod bugs;
 mod conformance;
 mod fuzzer;
 mod harness;
+mod reads;
 mod values;
+mod words;
