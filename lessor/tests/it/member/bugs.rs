@@ -1,5 +1,6 @@
 //! Bugs to inject between a member and its host, each with the clause that must detect it.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::num::NonZeroU32;
 use std::time::Duration;
@@ -120,6 +121,8 @@ pub(crate) struct Adapter {
     /// The last term that the log has told this process to lead, and whether that was its last role.
     pub(crate) last_led: Term,
     pub(crate) leads_in_log: bool,
+    /// Whether the host leaves the next commit with the member, to serve further inputs first.
+    pub(crate) delays_commit: Cell<bool>,
     bug: Bug,
     as_data: bool,
     /// The renews that were turned into lookups.
@@ -132,7 +135,7 @@ pub(crate) struct Adapter {
 impl Adapter {
     pub(crate) fn new(bug: Bug, as_data: bool, config: &Config, stored: &StateAt) -> Self {
         let config = bug.config(config.clone());
-        let member = Member::new(&config, stored).expect("what is stored is consistent");
+        let member = Member::new(&config, stored).expect("a valid store is refused");
         Self {
             member,
             contract: LogContract::new(stored.applied),
@@ -141,6 +144,7 @@ impl Adapter {
             last_proposal: None,
             last_led: Term(0),
             leads_in_log: false,
+            delays_commit: Cell::new(false),
             bug,
             as_data,
             looks: BTreeSet::new(),
@@ -152,7 +156,9 @@ impl Adapter {
     /// Passes an input to the contract's checker, which must accept it.
     fn check_contract(&mut self, input: &MemberInput) {
         let violation = self.contract.check_input(input).err().or(self.contract.poll_warning());
-        assert!(violation.is_none() || self.bug != Bug::Nothing, "a false alarm: {violation:?}");
+        if let Some(violation) = violation.filter(|_| self.bug == Bug::Nothing) {
+            panic!("`LogContract` reports \"{violation}\"; expected it to accept a correct log");
+        }
         if let MemberInput::Committed(entries) = input {
             for entry in entries.iter().skip_while(|it| it.index <= self.received) {
                 let proposal = entry.proposal.as_ref().filter(|it| it.term == entry.term);
@@ -171,7 +177,7 @@ impl Adapter {
 
     fn make(&mut self, now: Instant, input: MemberInput) {
         if self.as_data {
-            return self.member.handle_input(now, input).expect("what is installed is consistent");
+            return self.member.handle_input(now, input).expect("a valid snapshot is refused");
         }
         match input {
             MemberInput::Request { ticket, request } => self.member.request(now, ticket, request),
@@ -181,7 +187,7 @@ impl Adapter {
                 self.member.handle_confirmed(now, confirmation, committed);
             }
             MemberInput::Installed(state) => {
-                self.member.handle_installed(now, &state).expect("what is installed is consistent");
+                self.member.handle_installed(now, &state).expect("a valid snapshot is refused");
             }
             MemberInput::GoOn => self.member.resume_apply(now),
             MemberInput::Persisted(applied) => self.member.handle_persisted(now, applied),
@@ -315,6 +321,9 @@ impl Subject for Adapter {
     }
 
     fn poll_output(&mut self) -> Option<Vec<Output>> {
+        if self.delays_commit.get() && self.member.next_commit().is_some() {
+            return None;
+        }
         let mut output = self.member.poll_output()?;
         if let Output::Propose(proposal) = &output {
             self.contract.handle_proposal(proposal);

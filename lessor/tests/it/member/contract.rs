@@ -11,28 +11,36 @@ use super::bugs::Adapter;
 pub(crate) fn assert_rejects_violations(adapter: &Adapter, delivered: LogIndex, log: &FakeLog) {
     let entry =
         |index, term, proposal| MemberInput::Committed(vec![Entry { index, term, proposal }]);
-    let rule =
-        |input: &MemberInput| adapter.contract.clone().check_input(input).err().map(|it| it.rule());
-    assert_eq!(rule(&entry(delivered.next().next(), log.term, None)), Some("no-gaps"));
-    assert_eq!(rule(&entry(delivered.next(), log.term, None)), None);
+    let check = |what: &str, input: MemberInput, expected: Option<&str>| {
+        let actual = adapter.contract.clone().check_input(&input).err().map(|it| it.rule());
+        assert!(
+            actual == expected,
+            "for {what}, `LogContract` reports {}; expected {}",
+            verdict(actual),
+            verdict(expected)
+        );
+    };
+    let next = delivered.next();
+    check("an entry after a gap", entry(next.next(), log.term, None), Some("no-gaps"));
+    check("the next entry", entry(next, log.term, None), None);
 
     if let Some(term) = adapter.member().term() {
         let command = Command::Checkpoint { checkpoints: Vec::new() };
         let foreign = Proposal { term, sequence: u64::MAX, command };
-        assert_eq!(rule(&entry(delivered.next(), term, Some(foreign))), Some("new-term"));
+        check("a foreign proposal in its term", entry(next, term, Some(foreign)), Some("new-term"));
         if let Some(last) = adapter.last_proposal.clone().filter(|it| it.term == term) {
-            assert_eq!(rule(&entry(delivered.next(), term, Some(last))), Some("in-order"));
+            check("a repeated proposal", entry(next, term, Some(last)), Some("in-order"));
         }
     } else if let Some(last) = &adapter.last_proposal
         && last.term > adapter.last_led
     {
         let resumed = Role::Leader { term: last.term, barrier: delivered };
-        assert_eq!(rule(&MemberInput::Role(resumed)), Some("new-term"));
+        check("a resumed term", MemberInput::Role(resumed), Some("new-term"));
     }
 
     if let Some(barrier) = adapter.started_at.0.checked_sub(1).map(LogIndex) {
         let early = Role::Leader { term: Term(log.term.0 + 1), barrier };
-        assert_eq!(rule(&MemberInput::Role(early)), Some("barrier"));
+        check("a barrier before the stored index", MemberInput::Role(early), Some("barrier"));
     }
     assert_resigns(adapter.contract.clone(), adapter);
 }
@@ -41,10 +49,30 @@ pub(crate) fn assert_rejects_violations(adapter: &Adapter, delivered: LogIndex, 
 fn assert_resigns(mut contract: LogContract, adapter: &Adapter) {
     let member = adapter.member();
     let has_left = adapter.leads_in_log && member.term().is_none() && !member.is_stopped();
-    assert_eq!(contract.poll_timeout().is_some(), has_left, "a resignation is due");
-    let Some(due) = contract.poll_timeout() else { return };
-    assert_eq!(contract.poll_resign(due), Some(Ok(())));
-    assert_eq!(contract.poll_resign(due), None);
-    let ignored = contract.poll_resign(due.saturating_add(Duration::from_secs(5)));
-    assert_eq!(ignored.and_then(Result::err).map(|it| it.rule()), Some("resign"));
+    let Some(due) = contract.poll_timeout() else {
+        return assert!(
+            !has_left,
+            "`LogContract` has no timer; expected one, to resign a left term"
+        );
+    };
+    assert!(has_left, "`LogContract` wants to resign at {due}; expected no timer");
+    let ignored = due.saturating_add(Duration::from_secs(5));
+    for (now, expected) in [(due, Some(None)), (due, None), (ignored, Some(Some("resign")))] {
+        let actual = contract.poll_resign(now).map(|result| result.err().map(|it| it.rule()));
+        let words = |polled| match polled {
+            None => "nothing".to_owned(),
+            Some(None) => "a resignation".to_owned(),
+            Some(rule) => verdict(rule),
+        };
+        assert!(
+            actual == expected,
+            "with a timer at {due}, `poll_resign` returns {} at {now}; expected {}",
+            words(actual),
+            words(expected)
+        );
+    }
+}
+
+fn verdict(rule: Option<&str>) -> String {
+    rule.map_or("no violation".to_owned(), |rule| format!("a violation of `{rule}`"))
 }

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use lessor::{
-    Config, Instant, LeaseOrder, LogIndex, MemberInput, Output, Request, Role, StateAt, Term,
-    Ticket, Ttl,
+    Command, Config, Instant, LeaseId, LeaseOrder, LogIndex, MemberInput, Output, Request, Role,
+    StateAt, Term, Ticket, Ttl,
 };
 use lessor_spec::harness::{self, Action, Proposals};
 use lessor_spec::{Clause, nanos, words};
@@ -27,27 +27,34 @@ fn fuzzer() {
 fn injected_bugs_violate_their_clause() {
     for (bug, clause) in Bug::BUGS {
         let is_found = FUZZER.finds(clause.says(), |case| run(case, bug));
-        assert!(is_found, "{bug:?} is found, by «{}»", clause.says());
+        assert!(is_found, "no seed reports {bug:?} with «{}»", clause.says());
     }
     let checked = |clause| Bug::BUGS.iter().any(|(_, against)| *against == clause);
     let without: Vec<_> = Clause::ALL.into_iter().filter(|clause| !checked(*clause)).collect();
-    assert_eq!(without, [], "each clause has a canary");
+    assert_eq!(without, [], "these clauses have no canary");
 }
 
-/// What can happen next, each at one member.
+/// What can happen next, mostly at one member.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Step {
     Request(usize),
     Cancel(usize),
+    /// Cancels a recent request, which may have its response already.
+    CancelLate(usize),
     Timeout(usize),
     ResumeApply(usize),
     Fsync(usize),
+    /// The host reports an earlier commit as durable again.
+    RepeatFsync(usize),
     NotifyRole(usize),
     Confirm(usize),
     LoseRead(usize),
     Deliver(usize),
     Install(usize),
+    InstallCorrupt(usize),
     Elect(usize),
+    /// A leader outside the group, with a lower minimum TTL, grants a lease.
+    ForeignGrant,
     Commit(usize),
     CommitStale(usize),
     Lose(usize),
@@ -72,6 +79,10 @@ struct Peer {
     max_clock: u64,
     /// The latest term in which this member has stepped down.
     resigned: Term,
+    /// An index that the host has reported as durable.
+    durable: LogIndex,
+    /// Whether the host sometimes serves further inputs before it takes a commit, as the driver does.
+    batches: bool,
 }
 
 fn run(case: &mut Case<Step>, bug: Bug) {
@@ -94,7 +105,12 @@ fn assert_restore_picks_new_ids(case: &Case<Step>) {
         member.request(Instant::ZERO, Ticket(1), Request::Grant { id: None, ttl: Ttl::MAX });
         std::iter::from_fn(|| member.poll_output()).find(|it| matches!(it, Output::Propose(_)))
     };
-    assert_ne!(first_proposal(), first_proposal(), "a restored member picks an ID again");
+    let before = first_proposal().expect("a primary proposes nothing for a grant");
+    assert!(
+        first_proposal().as_ref() != Some(&before),
+        "with a new salt a member again {}; expected a new ID",
+        words::output(&before)
+    );
 }
 
 impl Group {
@@ -120,18 +136,43 @@ impl Group {
             node.inline_fsync = case.one_in(3);
             node.auto_resume = case.one_in(5);
         }
-        case.say(|| format!("{members} members with {config:?}"));
-        Self { config, harness, peers: vec![Peer::default(); members] }
+        case.say(|| {
+            let Config { revoke_rate: rate, retry_interval, checkpoint_interval, .. } = config;
+            format!(
+                "{members} members, {rate} revokes a second, retries after {retry_interval:?}, \
+                 checkpoints every {checkpoint_interval:?}"
+            )
+        });
+        case.say(|| {
+            format!(
+                "chunks of {}, extension {:?}, request timeout {:?}, subscriber timeout {:?}",
+                config.piece, config.extend, config.request_timeout, config.subscriber_patience
+            )
+        });
+        let peer = Peer { batches: case.one_in(3), ..Peer::default() };
+        Self { config, harness, peers: vec![peer; members] }
     }
 
     fn offer(&self, offers: &mut Offers<Step>) {
         let log = &self.harness.log;
+        offers.optional(1, Step::ForeignGrant);
         for (at, node) in self.harness.nodes.iter().enumerate() {
             let member = node.member();
             offers.add(when(node.committing.is_some(), 40), Step::Fsync(at));
             offers.add(if member.is_primary() { 50 } else { 2 }, Step::Request(at));
             if member.is_stopped() {
                 offers.add(20, Step::Restart(at));
+                // The log and the timer may outlast the member.
+                for step in [
+                    Step::Deliver,
+                    Step::NotifyRole,
+                    Step::Confirm,
+                    Step::Timeout,
+                    Step::ResumeApply,
+                ] {
+                    offers.add(2, step(at));
+                }
+                offers.optional(2, Step::Install(at));
                 continue;
             }
             let leads = log.leader == Some(at);
@@ -155,6 +196,9 @@ impl Group {
             offers.optional(when(log.last_index() > member.applied(), 4), Step::Install(at));
             offers.optional(when(leads, 1), Step::Doubt(at));
             offers.optional(2, Step::HoldExpired(at));
+            offers.optional(1, Step::CancelLate(at));
+            offers.optional(1, Step::RepeatFsync(at));
+            offers.optional(1, Step::InstallCorrupt(at));
             offers.optional(1, Step::Stop(at));
             offers.optional(1, Step::Restart(at));
             offers.optional(1, Step::BreakContract(at));
@@ -174,9 +218,11 @@ impl Group {
                 let ticket = case.pick(&Vec::from_iter(nodes[at].pending.iter().copied()));
                 (at, input(MemberInput::Forget(ticket)))
             }
+            Step::CancelLate(at) => (at, Action::Cancel { back: case.below(4) }),
             Step::Timeout(at) => (at, input(MemberInput::Timeout)),
             Step::ResumeApply(at) => (at, input(MemberInput::GoOn)),
             Step::Fsync(at) => (at, Action::Fsync),
+            Step::RepeatFsync(at) => (at, input(MemberInput::Persisted(self.peers[at].durable))),
             Step::NotifyRole(at) => (at, Action::NotifyRole),
             Step::Confirm(at) => (
                 at,
@@ -196,7 +242,21 @@ impl Group {
             ),
             Step::Install(at) => {
                 let applied = LogIndex(log.last_index().0.saturating_sub(case.below(4)));
-                (at, input(MemberInput::Installed(log.snapshot(applied))))
+                let state = StateAt { host: vec![7; case.index(3)], ..log.snapshot(applied) };
+                (at, input(MemberInput::Installed(state)))
+            }
+            Step::InstallCorrupt(at) => {
+                case.say(|| format!("member {at}: a copy of it gets a corrupt snapshot"));
+                return super::snapshots::assert_rejects_corrupt(case, nodes[at].member(), log);
+            }
+            Step::ForeignGrant => {
+                let id = LeaseId::new(case.pick(&[1, 2])).unwrap();
+                self.perform(case, 0, Action::Depose);
+                return self.perform(
+                    case,
+                    0,
+                    Action::Foreign(Command::Grant { id, ttl: Ttl::MIN }),
+                );
             }
             Step::Elect(at) => (at, Action::Elect { survive: case.index(3) }),
             Step::Commit(at) => (at, Action::Commit(Proposals::Current, case.pick(&[1, 2, 100]))),
@@ -223,8 +283,18 @@ impl Group {
             "snapshot within a command",
             matches!(step, Step::Install(_)) && member.lessor().is_applying(),
         );
+        case.reach("entries after a stop", matches!(step, Step::Deliver(_)) && member.is_stopped());
+        nodes[at].subject().delays_commit.set(self.peers[at].batches && case.one_in(2));
         self.move_clock(case, at, matches!(step, Step::Timeout(_)));
         self.perform(case, at, action);
+        let node = &self.harness.nodes[at];
+        if node.subject().delays_commit.take()
+            && node.committing.is_none()
+            && node.member().outputs().any(|it| matches!(it, Output::Commit(_)))
+        {
+            case.say(|| "    its host does not take the commit yet".to_owned());
+            case.reach("delayed commit", true);
+        }
     }
 
     /// Lets all requests time out, then stops all members.
@@ -271,6 +341,9 @@ impl Group {
         for output in &outputs {
             case.say(|| format!("    {}", words::output(output)));
             case.reach(situation(output), true);
+            if let Output::Commit(transaction) = output {
+                peer.durable = transaction.after;
+            }
         }
         if is_restart {
             peer.resigned = Term(0);

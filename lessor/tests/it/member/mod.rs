@@ -7,3 +7,4 @@ mod fuzzer;
 mod recording;
 mod requests;
 mod scripted;
+mod snapshots;

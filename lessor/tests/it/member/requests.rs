@@ -1,8 +1,8 @@
 //! Random requests on a few leases and items, and the names of their results.
 
 use lessor::{
-    Command, Error, HostCommand, Item, Lease, LeaseId, LeaseOrder, Output, Proposal, Request,
-    RequestError, RequestId, Response, Transaction, Ttl,
+    Command, Error, HostCommand, Instant, Item, Lease, LeaseId, LeaseOrder, Output, Proposal,
+    Request, RequestError, RequestId, Response, Transaction, Ttl,
 };
 use test_support::fuzz::Case;
 
@@ -34,6 +34,8 @@ pub(crate) const SITUATIONS: &[&str] = &[
     "two primaries",
     "request within a command",
     "snapshot within a command",
+    "delayed commit",
+    "entries after a stop",
 ];
 
 /// Draws a request, mostly on one of the member's `leases`.
@@ -41,6 +43,7 @@ pub(crate) fn request<A>(case: &Case<A>, leases: &[Lease]) -> Request {
     let any_id = || LeaseId::new(case.pick(&[-1, 1, 2, 3, 4, 5])).unwrap();
     let listed = || (!leases.is_empty() && !case.one_in(6)).then(|| case.pick(leases));
     let id = || listed().map_or_else(any_id, |lease| lease.record.id);
+    let expiry = || listed().and_then(|lease| lease.expiry).unwrap_or(Instant::ZERO);
     let item = || Item::from(if case.one_in(30) { "" } else { case.pick(&["a", "b", "c", "d"]) });
     let items = || Vec::from_iter((0..case.below(5)).map(|_| item()));
     let ttl = || match case.below(25) {
@@ -71,7 +74,11 @@ pub(crate) fn request<A>(case: &Case<A>, leases: &[Lease]) -> Request {
             Request::Items { id: id(), after: case.one_in(2).then(item), limit: case.index(3) }
         }
         87..93 => Request::Leases {
-            order: case.pick(&[LeaseOrder::Id, LeaseOrder::Expiry]),
+            order: case.pick(&[
+                LeaseOrder::Id,
+                LeaseOrder::Expiry,
+                LeaseOrder::ExpiryUntil(expiry()),
+            ]),
             after: listed().filter(|_| case.one_in(2)),
             limit: case.index(5),
         },
