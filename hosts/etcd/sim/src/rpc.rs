@@ -2,7 +2,7 @@
 
 use lessor::{LeaseId, MemberId};
 use lessor_etcd::proto::etcdserverpb::{LeaseGrantResponse, LeaseKeepAliveResponse};
-use lessor_sim::server::{Note, NoteKind};
+use lessor_sim::server::{KeyRange, Note, NoteKind};
 use tonic::Status;
 
 use crate::describe::{self, Subject, decode};
@@ -69,7 +69,7 @@ impl Rpc {
         Note {
             text: format!("{method}{space}{} at member-{member}: {outcome}", subject.text),
             kind,
-            keys: subject.keys.clone(),
+            keys: subject.keys.iter().map(|(start, end)| KeyRange::new(start, end)).collect(),
             leases: subject.leases.iter().filter_map(|id| LeaseId::new(*id)).collect(),
         }
     }

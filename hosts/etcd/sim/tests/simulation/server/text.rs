@@ -1,5 +1,5 @@
 //! Shortens the `Debug` text of etcd's messages. It leaves out wrappers and the fields that have their default, which are
-//! most of a message, and shows keys and values as strings.
+//! most of a message, and shows keys and values as strings. The key space's fuzzer shares this file.
 
 /// Rewrites each value in a sentence that has `Debug` text.
 pub(crate) fn shorten(sentence: &str) -> String {
@@ -137,7 +137,7 @@ fn messages_are_shortened() {
     use lessor_etcd::proto::mvccpb::KeyValue;
 
     let kv = KeyValue { key: b"c\xff".into(), lease: 7, ..KeyValue::default() };
-    let header = crate::server::spec::header(5);
+    let header = super::spec::header(5);
     let response = RangeResponse { header, kvs: vec![kv.clone()], ..RangeResponse::default() };
     let results = [Ok(response), Err(Error::Compacted)];
     assert_eq!(

@@ -1,6 +1,6 @@
-//! etcd's messages as text, by key, lease and revision. Not a stable API.
+//! etcd's messages as text, by key, lease and revision. The key space's fuzzer shares this file, so it must not use the
+//! simulator.
 
-use lessor::LeaseId;
 use lessor_etcd::proto::etcdserverpb::compare::TargetUnion;
 use lessor_etcd::proto::etcdserverpb::request_op::Request as Operation;
 use lessor_etcd::proto::etcdserverpb::watch_request::RequestUnion;
@@ -10,13 +10,12 @@ use lessor_etcd::proto::etcdserverpb::{
     PutRequest, RangeRequest, RangeResponse, RequestOp, ResponseHeader, TxnRequest, TxnResponse,
     WatchRequest, WatchResponse,
 };
+use lessor_etcd::proto::mvccpb::Event;
 use lessor_etcd::proto::mvccpb::event::EventType;
-use lessor_etcd::proto::mvccpb::{Event, KeyValue};
 use lessor_etcd::proto::v3electionpb::{
     CampaignResponse, LeaderRequest, LeaderResponse, ResignRequest,
 };
 use lessor_etcd::proto::v3lockpb::{LockRequest, UnlockRequest};
-use lessor_sim::server::{KeyRange, Note, NoteKind};
 use prost::Message;
 
 /// What a request is about.
@@ -26,7 +25,8 @@ pub(crate) struct Subject {
     /// The name of the lock or election, for a `Lock` or `Campaign` request.
     pub(crate) name: Vec<u8>,
     pub(crate) may_write: bool,
-    pub(crate) keys: Vec<KeyRange>,
+    /// The start and the end of each range.
+    pub(crate) keys: Vec<(Vec<u8>, Vec<u8>)>,
     pub(crate) leases: Vec<i64>,
 }
 
@@ -65,12 +65,12 @@ pub(crate) fn request(method: &str, message: &[u8]) -> Subject {
 /// Each method returns the text of a part of a request, and records the keys and leases that it names.
 impl Subject {
     fn keys(&mut self, start: &[u8], end: &[u8]) -> String {
-        self.keys.push(KeyRange::new(start, end));
+        self.keys.push((start.to_vec(), end.to_vec()));
         keys(start, end)
     }
 
     fn queue(&mut self, name: &[u8]) -> String {
-        self.keys.push(KeyRange::prefix(&[name, b"/"].concat()));
+        self.keys.push(([name, b"/"].concat(), [name, b"0"].concat()));
         self.keys(name, &[])
     }
 
@@ -98,7 +98,7 @@ impl Subject {
     }
 
     fn txn(&mut self, request: &TxnRequest) -> String {
-        self.keys.extend(request.compare.iter().map(|it| KeyRange::new(&it.key, &it.range_end)));
+        self.keys.extend(request.compare.iter().map(|it| (it.key.clone(), it.range_end.clone())));
         let conditions = list(request.compare.iter().map(comparison), "true");
         let text = format!("if {conditions} then {}", self.operations(&request.success));
         if request.failure.is_empty() {
@@ -206,12 +206,12 @@ pub(crate) fn keys(start: &[u8], end: &[u8]) -> String {
     }
 }
 
-fn with_lease(lease: i64) -> String {
+pub(super) fn with_lease(lease: i64) -> String {
     if lease == 0 { String::new() } else { format!(" with lease {lease}") }
 }
 
 /// Lists up to three items, and says how many more there are.
-fn list(all: impl ExactSizeIterator<Item = String>, empty: &str) -> String {
+pub(super) fn list(all: impl ExactSizeIterator<Item = String>, empty: &str) -> String {
     let count = all.len();
     let shown = Vec::from_iter(all.take(3)).join(", ");
     match count {
@@ -235,26 +235,7 @@ fn comparison(compare: &Compare) -> String {
     format!("{target}({}) {} {value}", key(&compare.key), sign.unwrap_or(&"?"))
 }
 
-/// The line for the events of one revision.
-#[must_use]
-pub fn write(revision: i64, events: &[Event]) -> Note {
-    let changed = || events.iter().filter_map(|event| event.kv.as_ref());
-    let change = |event: &Event| {
-        let KeyValue { key: changed, lease, .. } = event.kv.clone().unwrap_or_default();
-        format!("{} {}{}", verb(event), key(&changed), with_lease(lease))
-    };
-    Note {
-        text: format!(
-            "etcd applies revision {revision}: {}",
-            list(events.iter().map(change), "nothing")
-        ),
-        kind: NoteKind::Write,
-        keys: changed().map(|kv| KeyRange::new(&kv.key, &[])).collect(),
-        leases: changed().filter_map(|kv| LeaseId::new(kv.lease)).collect(),
-    }
-}
-
-fn verb(event: &Event) -> &'static str {
+pub(super) fn verb(event: &Event) -> &'static str {
     if event.r#type() == EventType::Put { "put" } else { "delete" }
 }
 
