@@ -1,86 +1,170 @@
-//! The unary RPCs, and what each may return.
+//! The unary RPCs, and their responses.
 
-use lessor_etcd::knobs::refusing::{READ_BYTES, WRITE_BYTES};
-use lessor_etcd::proto::etcdserverpb::request_op::Request;
+use std::fmt;
+
+use lessor_etcd::proto::etcdserverpb::response_op::Response;
 use lessor_etcd::proto::etcdserverpb::{
-    CompactionRequest, LeaseGrantRequest, LeaseRevokeRequest, ResponseHeader, TxnRequest,
-    TxnResponse,
+    CompactionRequest, DeleteRangeRequest, DeleteRangeResponse, HashKvRequest, LeaseGrantRequest,
+    LeaseKeepAliveRequest, LeaseLeasesRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest, Member,
+    MemberListRequest, PutRequest, PutResponse, RangeRequest, RangeResponse, ResponseHeader,
+    ResponseOp, TxnRequest, TxnResponse,
 };
 use lessor_etcd::proto::mvccpb::KeyValue;
-use lessor_etcd::proto::store::command::Kind;
 use lessor_etcd::proto::v3electionpb::{
     CampaignRequest, LeaderKey, LeaderRequest, ProclaimRequest, ResignRequest,
 };
-use lessor_etcd::proto::v3lockpb::LockRequest;
-use lessor_etcd::{Error, Node, NodeLimits};
+use lessor_etcd::proto::v3lockpb::{LockRequest, UnlockRequest};
+use lessor_etcd::{Error, Node};
 
 use super::locks::NAME;
-use super::log::Log;
-use super::spec::{defects, header};
+use super::log::TTL_SECS;
+use super::messages;
+use super::spec::header;
+use super::words::{self, fields};
 
 #[derive(Clone, Debug)]
 pub(super) enum Rpc {
+    Range(RangeRequest),
+    Put(PutRequest),
+    Delete(DeleteRangeRequest),
     Txn(TxnRequest),
     Compact(i64),
+    CompactAutomatically(i64),
+    Hash(i64),
     Sync,
     Grant(i64),
     Revoke(i64),
+    KeepAlive(i64),
+    TimeToLive(i64),
+    Leases,
     Lock(i64),
-    Campaign(i64, Vec<u8>),
+    Unlock(LeaderKey),
+    Campaign(i64, &'static str),
     Leader,
-    Proclaim(LeaderKey, Vec<u8>),
+    Proclaim(LeaderKey, &'static str),
     Resign(LeaderKey),
+    Publish(Member),
+    SetMembership(Vec<Member>),
+    MemberList,
 }
 
-/// The parts of all responses that the rules need.
-#[derive(Default, Debug)]
 pub(super) struct Answer {
-    /// 0 for a response without a header.
+    /// The revision of the header. A call without one gets that of the node.
     pub(super) revision: i64,
-    txn: Option<TxnResponse>,
-    pub(super) key: Vec<u8>,
-    leader: Option<KeyValue>,
+    pub(super) body: Body,
+    pub(super) hash: Option<u32>,
+}
+
+/// The part of a response that the naive key space can predict.
+#[derive(Clone, PartialEq, Debug)]
+pub(super) enum Body {
+    Done,
+    /// A single operation counts as a transaction.
+    Txn(TxnResponse),
+    Hashed {
+        compacted: i64,
+        revision: i64,
+    },
+    Ttl(i64),
+    Lease {
+        ttl: i64,
+        keys: Vec<Vec<u8>>,
+    },
+    Leases(Vec<i64>),
+    Held {
+        key: Vec<u8>,
+    },
+    Leader(KeyValue),
+    Members(Vec<Member>),
 }
 
 impl Rpc {
     pub(super) async fn call(self, node: Node) -> Result<Answer, Error> {
-        let at = |header: Option<ResponseHeader>| Answer {
-            revision: header.unwrap().revision,
-            ..Answer::default()
-        };
         let name = NAME.to_vec();
+        let done = |header| Answer::new(header, Body::Done);
         Ok(match self {
-            Self::Txn(txn) => {
-                let response = node.txn(txn).await?;
-                let answer = at(response.header);
-                Answer {
-                    txn: Some(TxnResponse { header: header(answer.revision), ..response }),
-                    ..answer
-                }
+            Self::Range(request) => {
+                let response = node.range(request).await?;
+                Answer::single(response.header, |header| {
+                    Response::ResponseRange(RangeResponse { header, ..response })
+                })
             }
+            Self::Put(request) => {
+                let response = node.put(request).await?;
+                Answer::single(response.header, |header| {
+                    Response::ResponsePut(PutResponse { header, ..response })
+                })
+            }
+            Self::Delete(request) => {
+                let response = node.delete_range(request).await?;
+                Answer::single(response.header, |header| {
+                    Response::ResponseDeleteRange(DeleteRangeResponse { header, ..response })
+                })
+            }
+            Self::Txn(txn) => Answer::txn(node.txn(txn).await?),
             Self::Compact(revision) => {
-                at(node.compact(CompactionRequest { revision, physical: false }).await?.header)
+                let response =
+                    node.compact(CompactionRequest { revision, physical: false }).await?;
+                Answer::txn(TxnResponse { header: response.header, ..TxnResponse::default() })
             }
-            Self::Sync => node.sync().await.map(|()| at(node.header()))?,
-            Self::Grant(id) => at(node.grant(LeaseGrantRequest { id, ttl: 9 }).await?.header),
-            Self::Revoke(id) => at(node.revoke(LeaseRevokeRequest { id }).await?.header),
+            Self::CompactAutomatically(revision) => {
+                node.compact_automatically(revision).await.map(|()| done(node.header()))?
+            }
+            Self::Hash(revision) => {
+                let it = node.hash_kv(HashKvRequest { revision }).await?;
+                let body =
+                    Body::Hashed { compacted: it.compact_revision, revision: it.hash_revision };
+                Answer { hash: Some(it.hash), ..Answer::new(it.header, body) }
+            }
+            Self::Sync => node.sync().await.map(|()| done(node.header()))?,
+            Self::Grant(id) => {
+                done(node.grant(LeaseGrantRequest { id, ttl: TTL_SECS }).await?.header)
+            }
+            Self::Revoke(id) => done(node.revoke(LeaseRevokeRequest { id }).await?.header),
+            Self::KeepAlive(id) => {
+                let response = node.keep_alive(LeaseKeepAliveRequest { id }).await?;
+                Answer::new(response.header, Body::Ttl(response.ttl))
+            }
+            Self::TimeToLive(id) => {
+                let response = node.time_to_live(LeaseTimeToLiveRequest { id, keys: true }).await?;
+                Answer::new(response.header, Body::Lease { ttl: response.ttl, keys: response.keys })
+            }
+            Self::Leases => {
+                let response = node.leases(LeaseLeasesRequest {}).await?;
+                let ids = response.leases.iter().map(|lease| lease.id).collect();
+                Answer::new(response.header, Body::Leases(ids))
+            }
             Self::Lock(lease) => {
                 let response = node.lock(LockRequest { name, lease }).await?;
-                Answer { key: response.key, ..at(response.header) }
+                Answer::new(response.header, Body::Held { key: response.key })
             }
+            Self::Unlock(held) => done(node.unlock(UnlockRequest { key: held.key }).await?.header),
             Self::Campaign(lease, value) => {
+                let value = value.into();
                 let response = node.campaign(CampaignRequest { name, lease, value }).await?;
-                Answer { key: response.leader.unwrap().key, ..at(response.header) }
+                Answer::new(
+                    response.header,
+                    Body::Held { key: response.leader.unwrap_or_default().key },
+                )
             }
             Self::Leader => {
                 let response = node.leader(LeaderRequest { name }).await?;
-                Answer { leader: response.kv, ..at(response.header) }
+                Answer::new(response.header, Body::Leader(response.kv.unwrap_or_default()))
             }
             Self::Proclaim(leader, value) => {
-                at(node.proclaim(ProclaimRequest { leader: Some(leader), value }).await?.header)
+                let request = ProclaimRequest { leader: Some(leader), value: value.into() };
+                done(node.proclaim(request).await?.header)
             }
             Self::Resign(leader) => {
-                at(node.resign(ResignRequest { leader: Some(leader) }).await?.header)
+                done(node.resign(ResignRequest { leader: Some(leader) }).await?.header)
+            }
+            Self::Publish(member) => node.publish(member).await.map(|()| done(node.header()))?,
+            Self::SetMembership(all) => {
+                node.set_membership(all).await.map(|()| done(node.header()))?
+            }
+            Self::MemberList => {
+                let response = node.member_list(MemberListRequest { linearizable: true }).await?;
+                Answer::new(response.header, Body::Members(response.members))
             }
         })
     }
@@ -90,104 +174,69 @@ impl Rpc {
         let (Self::Lock(lease) | Self::Campaign(lease, _)) = self else { return None };
         Some(*lease)
     }
+}
 
-    /// Checks a result. The call began when the log ended at `start`, and its member had revealed a revision.
-    pub(super) fn check(
-        &self,
-        log: &Log,
-        start: usize,
-        revealed: i64,
-        result: &Result<Answer, Error>,
-    ) {
-        let revision = match result {
-            Err(Error::NoLeader | Error::Timeout | Error::Lagging) => return,
-            Err(Error::Stopped) => panic!("a running member says that it has stopped"),
-            Err(_) => None,
-            Ok(answer) => Some(answer.revision),
-        };
-        let latest = log.latest();
-        let is_current = revision.is_none_or(|it| it >= log.0[start].state.revision());
-        let since = || log.0[start..].iter().map(|entry| &entry.state);
-        let was_executed = |kind: Kind, result: Result<&TxnResponse, &Error>| {
-            let mut commands = log.0[start + 1..].iter().filter_map(|it| it.command.as_ref());
-            commands.any(|(command, found)| *command == kind && found.as_ref() == result)
-        };
-        let leads = |leader: &LeaderKey, revision| {
-            latest
-                .keys_at(revision)
-                .find(|kv| kv.key == leader.key && kv.create_revision == leader.rev)
-        };
-        let is_right = match (self, result) {
-            (Self::Txn(txn), _) => {
-                let result = result.as_ref().map(|answer| answer.txn.as_ref().unwrap());
-                let defects = defects(txn, &NodeLimits::default());
-                if defects.is_empty() {
-                    was_executed(Kind::Txn(txn.clone()), result)
-                        || was_read(txn, log, start, revealed, result)
-                } else {
-                    result.is_err_and(|error| defects.contains(error))
-                }
+impl fmt::Display for Rpc {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let lease = |method, id| words::request(method, &LeaseRevokeRequest { id });
+        let queue =
+            |method, lease| words::request(method, &LockRequest { name: NAME.into(), lease });
+        let held = |it: &LeaderKey| format!("{} of revision {}", messages::key(&it.key), it.rev);
+        f.write_str(&match self {
+            Self::Range(request) => words::request("Range", request),
+            Self::Put(request) => words::request("Put", request),
+            Self::Delete(request) => words::request("DeleteRange", request),
+            Self::Txn(request) => words::request("Txn", request),
+            Self::Compact(revision) => format!("Compact revision {revision}"),
+            Self::CompactAutomatically(revision) => {
+                format!("Compact revision {revision} automatically")
             }
-            (Self::Compact(revision), _) => {
-                let kind =
-                    Kind::Compact(CompactionRequest { revision: *revision, physical: false });
-                let response = |it: &Answer| TxnResponse {
-                    header: header(it.revision),
-                    ..TxnResponse::default()
-                };
-                was_executed(kind, result.as_ref().map(response).as_ref().map_err(|error| *error))
-            }
-            (Self::Sync, result) => result.is_ok() && is_current,
-            (Self::Grant(id), Ok(_) | Err(Error::LeaseExists)) => {
-                since().any(|it| it.leases.contains_key(id))
-            }
-            (Self::Revoke(id), Ok(_) | Err(Error::LeaseNotFound)) => {
-                since().any(|it| !it.leases.contains_key(id))
-            }
-            (Self::Lock(lease) | Self::Campaign(lease, _), Ok(answer)) => {
-                let first = latest.leader_at(answer.revision, NAME);
-                is_current && first.is_some_and(|kv| kv.key == answer.key && kv.lease == *lease)
-            }
-            (
-                Self::Lock(lease) | Self::Campaign(lease, _),
-                Err(Error::SessionExpired | Error::LeaseNotFound),
-            ) => since().any(|it| it.get(&super::locks::key(*lease)).is_none()),
-            (Self::Leader, Ok(answer)) => {
-                is_current && answer.leader.as_ref() == latest.leader_at(answer.revision, NAME)
-            }
-            (Self::Leader, Err(Error::NoneElected)) => {
-                since().any(|it| it.leader_at(it.revision(), NAME).is_none())
-            }
-            (Self::Proclaim(leader, value), Ok(answer)) => leads(leader, answer.revision)
-                .is_some_and(|kv| kv.value == *value && kv.lease == leader.lease),
-            (Self::Proclaim(leader, _), Err(Error::NotElected)) => {
-                leads(leader, latest.revision()).is_none()
-            }
-            (Self::Resign(leader), Ok(answer)) => leads(leader, answer.revision).is_none(),
-            (_, result) => matches!(result, Err(Error::NoSpace | Error::TooExpensive)),
-        };
-        assert!(is_right, "a wrong result: {result:?}, for {self:?}");
+            Self::Hash(revision) => format!("HashKV revision {revision}"),
+            Self::Grant(id) => format!("LeaseGrant lease {id}"),
+            Self::Revoke(id) => lease("LeaseRevoke", *id),
+            Self::KeepAlive(id) => lease("LeaseKeepAlive", *id),
+            Self::TimeToLive(id) => lease("LeaseTimeToLive", *id),
+            Self::Lock(id) => queue("Lock", *id),
+            Self::Unlock(key) => format!("Unlock {}", messages::key(&key.key)),
+            Self::Campaign(id, value) => format!("{} as {value}", queue("Campaign", *id)),
+            Self::Proclaim(key, value) => format!("Proclaim {} as {value}", held(key)),
+            Self::Resign(key) => format!("Resign {}", held(key)),
+            Self::Publish(member) => format!("Publish {}", fields(member)),
+            Self::Sync
+            | Self::Leases
+            | Self::Leader
+            | Self::SetMembership(_)
+            | Self::MemberList => fields(self),
+        })
     }
 }
 
-/// Whether a transaction that only reads has this result in a state that it may see.
-fn was_read(
-    txn: &TxnRequest,
-    log: &Log,
-    start: usize,
-    revealed: i64,
-    result: Result<&TxnResponse, &Error>,
-) -> bool {
-    let ranges = txn.success.iter().chain(&txn.failure).map(|operation| {
-        let Some(Request::RequestRange(range)) = &operation.request else { return None };
-        Some(range.serializable)
-    });
-    let Some(serializable) = ranges.collect::<Option<Vec<_>>>() else { return false };
-    let first = if serializable.into_iter().min() == Some(true) { 0 } else { start };
-    let mut states = log.0[first..].iter().rev().map(|entry| &entry.state);
-    states.any(|state| {
-        let has_result = |bytes| state.read(txn, bytes).as_ref() == result;
-        state.revision() >= revealed
-            && [READ_BYTES.get(), WRITE_BYTES.get()].into_iter().any(has_result)
-    })
+impl Answer {
+    fn new(header: Option<ResponseHeader>, body: Body) -> Self {
+        Self { revision: header.expect("a response has no header").revision, body, hash: None }
+    }
+
+    fn txn(response: TxnResponse) -> Self {
+        let header = response.header.and_then(|it| header(it.revision));
+        Self::new(header, Body::Txn(TxnResponse { header, ..response }))
+    }
+
+    fn single(
+        full: Option<ResponseHeader>,
+        operation: impl FnOnce(Option<ResponseHeader>) -> Response,
+    ) -> Self {
+        let header = full.and_then(|it| header(it.revision));
+        let responses = vec![ResponseOp { response: Some(operation(header)) }];
+        Self::txn(TxnResponse { header, succeeded: true, responses })
+    }
+}
+
+impl fmt::Display for Answer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if matches!(self.body, Body::Done | Body::Txn(_)) {
+            write!(f, "at revision {}", self.revision)
+        } else {
+            write!(f, "{} at revision {}", fields(&self.body), self.revision)
+        }
+    }
 }

@@ -9,6 +9,7 @@ use lessor_etcd::proto::store::command::Kind;
 use lessor_etcd::proto::v3electionpb::LeaderKey;
 
 use super::log::Entry;
+use super::messages;
 use super::spec::KeySpace;
 
 pub(super) const NAME: &[u8] = b"A";
@@ -56,7 +57,8 @@ impl Locks {
                 let had_value = before.get(&kv.key).is_some_and(|old| !old.value.is_empty());
                 assert!(
                     !had_value || !kv.value.is_empty(),
-                    "a Lock call has erased a value: {kv:?}"
+                    "a Lock call erases the value of {}; expected it to stay",
+                    name(&kv.key, kv.create_revision)
                 );
             }
         }
@@ -67,11 +69,17 @@ impl Locks {
             && response.succeeded
         {
             let created = before.get(&compare.key).unwrap().create_revision;
-            assert_eq!(
-                self.last_claims[&created].member, member,
-                "a clean-up has ignored a later claim"
+            let last = self.last_claims[&created].member;
+            assert!(
+                last == member,
+                "member {member} cleans up {}; expected it to stay, as member {last} claimed it last",
+                name(&compare.key, created)
             );
-            assert!(!self.rewritten.contains(&created), "a clean-up has removed a held key");
+            assert!(
+                !self.rewritten.contains(&created),
+                "member {member} cleans up {}; expected it to stay, as it was rewritten while first",
+                name(&compare.key, created)
+            );
             self.cleaned_up.insert(created);
             self.check();
         }
@@ -112,16 +120,28 @@ impl Locks {
                 && kv.mod_revision < state.compacted
                 && state.leader_at(state.compacted, NAME) == Some(kv);
             let is_known = self.last_claims[&created].is_known;
-            assert!(is_held || may_be_held || !is_known, "a cancelled call has left {kv:?}");
+            assert!(
+                is_held || may_be_held || !is_known,
+                "{} outlasts its failed or cancelled call; expected a clean-up to delete it",
+                name(&kv.key, created)
+            );
         }
     }
 
     fn check(&self) {
-        let lost = self.returned.iter().find(|it| self.cleaned_up.contains(&it.rev));
-        assert_eq!(lost, None, "a clean-up has removed a lock that a call has returned");
+        if let Some(lost) = self.returned.iter().find(|it| self.cleaned_up.contains(&it.rev)) {
+            panic!(
+                "a clean-up has deleted {}; expected it to stay, as a call returns that lock",
+                name(&lost.key, lost.rev)
+            );
+        }
     }
 }
 
 fn queue(state: &KeySpace) -> impl Iterator<Item = &KeyValue> {
     state.keys().filter(|kv| kv.key.starts_with(NAME))
+}
+
+fn name(key: &[u8], created: i64) -> String {
+    format!("the key {} of revision {created}", messages::key(key))
 }

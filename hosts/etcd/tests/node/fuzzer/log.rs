@@ -1,6 +1,10 @@
 //! The cluster's log, with the state of the naive key space after each entry.
 
-use lessor::{Change, LeaseId, LeaseRecord, LogIndex, Request, RequestError, Response, Ttl, Write};
+use std::fmt;
+
+use lessor::{
+    Change, LeaseId, LeaseRecord, LogIndex, Request, RequestError, Response, TimeToLive, Ttl, Write,
+};
 use lessor_etcd::Error;
 use lessor_etcd::proto::etcdserverpb::TxnResponse;
 use lessor_etcd::proto::store::command::Kind;
@@ -9,6 +13,10 @@ use lessor_etcd::proto::store::{Command, Reply};
 use prost::Message as _;
 
 use super::spec::KeySpace;
+use super::words;
+
+/// The TTL that every renew and read finds. It is longer than any case.
+pub(super) const TTL_SECS: i64 = 1_000;
 
 pub(super) type Outcome = Result<Response, RequestError>;
 
@@ -44,6 +52,7 @@ impl Log {
         let mut state = self.latest().clone();
         let exists = |id: LeaseId| state.leases.contains_key(&id.get());
         let refused = |error| Err(RequestError::Refused(error));
+        let ttl = Ttl::from_secs(TTL_SECS.cast_unsigned());
         match *request {
             Request::GrantOnce { request, ttl } if exists(request.lease()) => {
                 Ok(Response::Granted { id: request.lease(), ttl, index: LogIndex(index.0 - 1) })
@@ -53,7 +62,15 @@ impl Log {
                 refused(lessor::Error::LeaseExists)
             }
             Request::Grant { id: Some(id), ttl } => Ok(self.grant(id, ttl)),
-            Request::Revoke { id } if !exists(id) => refused(lessor::Error::LeaseNotFound),
+            Request::Revoke { id } | Request::Renew { id } if !exists(id) => {
+                refused(lessor::Error::LeaseNotFound)
+            }
+            Request::Renew { .. } => Ok(Response::Renewed { ttl }),
+            Request::TimeToLive { id } => {
+                let record = LeaseRecord { id, ttl, remaining: None };
+                let found = TimeToLive { record, remaining: ttl.into(), items: 0 };
+                Ok(Response::TimeToLive(exists(id).then_some(found)))
+            }
             Request::Revoke { id } => {
                 state.revoke(id.get());
                 let change = Some(Change::Write(Write::DeleteLease(id)));
@@ -75,7 +92,7 @@ impl Log {
                 });
                 Ok(Response::Host { index, reply })
             }
-            _ => unreachable!("no call of the fuzzer sends {request:?}"),
+            _ => unreachable!("no call of the fuzzer sends \"{request}\""),
         }
     }
 
@@ -85,6 +102,21 @@ impl Log {
         let change = Some(Change::Write(Write::PutLease(LeaseRecord { id, ttl, remaining: None })));
         self.0.push(Entry { change, command: None, is_claim: false, state });
         Response::Granted { id, ttl, index: LogIndex(self.end() as u64) }
+    }
+}
+
+/// The entry's outcome.
+impl fmt::Display for Entry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.command {
+            Some((_, Err(error))) => write!(f, "refused with {error:?}")?,
+            Some((Kind::Txn(_), Ok(response))) => f.write_str(&words::response("Txn", response))?,
+            _ => write!(f, "revision {}", self.state.revision())?,
+        }
+        if self.state.compacted > 0 {
+            write!(f, ", compacted at {}", self.state.compacted)?;
+        }
+        Ok(())
     }
 }
 

@@ -1,42 +1,51 @@
 //! Two nodes with their key stores, against a naive key space. The fuzzer is their engine: a commit, a response and an
 //! apply each happen only as a step. Once the faults end, every call returns and every stream catches up.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use futures_util::FutureExt as _;
-use lessor::backend::{Backend as _, BackendError};
-use lessor::{LeaseId, Request, RequestError};
-use lessor_etcd::proto::etcdserverpb::request_op::Request as Operation;
+use lessor::{LeaseId, Request};
 use lessor_etcd::proto::etcdserverpb::watch_request::RequestUnion;
 use lessor_etcd::proto::etcdserverpb::{
-    HashKvRequest, PutRequest, RangeRequest, WatchCancelRequest, WatchProgressRequest,
+    self, PutRequest, WatchCancelRequest, WatchProgressRequest,
 };
-use lessor_etcd::{Error, KeyStore, Replica, Settings, knobs};
+use lessor_etcd::{Settings, knobs};
 use test_support::fuzz::{Case, Fuzzer, Offers, when};
-use tokio::task::JoinHandle;
-use tokio::time::sleep;
 
-use self::calls::{Answer, Rpc};
-use self::locks::{Locks, NAME};
+use self::calls::Rpc;
+use self::clients::Call;
+use self::faults::{APPLY_TIMEOUT, Faults, REQUEST_TIMEOUT};
+use self::locks::Locks;
 use self::log::Log;
 use self::member::Member;
 use self::store::Store;
 use self::streams::{Observer, WatchStream};
 
 mod calls;
+mod clients;
+mod engine;
+mod faults;
+mod liveness;
 mod locks;
 mod log;
 mod member;
+#[expect(dead_code, reason = "the simulator's traces use the rest")]
+#[path = "../../../sim/src/describe/messages.rs"]
+mod messages;
 #[path = "../../../sim/tests/simulation/server/requests.rs"]
 mod requests;
+mod results;
 #[expect(dead_code, reason = "the server's simulation uses the rest")]
 #[path = "../../../sim/tests/simulation/server/spec/mod.rs"]
 mod spec;
 mod store;
 mod streams;
+#[path = "../../../sim/tests/simulation/server/text.rs"]
+mod text;
+mod words;
 
 const FUZZER: Fuzzer = Fuzzer {
-    seeds: 500,
+    seeds: 350,
     steps: 120,
     situations: &[
         "lock",
@@ -48,11 +57,14 @@ const FUZZER: Fuzzer = Fuzzer {
         "leader",
         "snapshot",
         "failed commit",
+        "no leader",
+        "stopped",
+        "renewed",
     ],
 };
 const LEASES: [i64; 3] = [1, 2, -3];
-/// How many rounds of serving everything the calls and streams may need, once the faults have ended.
-const RECOVERY_ROUNDS: usize = 200;
+/// A call that is backing off sends its next request within this time.
+const BACKOFF: Duration = Duration::from_millis(60);
 
 #[test]
 fn fuzzer() {
@@ -77,8 +89,12 @@ enum Step {
     Read(usize),
     Compact(usize),
     Lease(usize),
+    /// A client renews, reads or lists leases.
+    ReadLease(usize),
+    /// A client publishes, sets or lists members.
+    Members(usize),
     Lock(usize),
-    /// A holder proclaims or resigns, or a client asks who leads.
+    /// A holder proclaims, resigns or unlocks, or a client asks who leads.
     Lead(usize),
     /// A client writes to the key of its lock, or of its place in the queue.
     WriteKey(usize),
@@ -99,6 +115,7 @@ enum Step {
     Crash(usize),
     /// The leader serves a member that applies nothing, for longer than its timeouts.
     Lag(usize),
+    LoseLeader(usize),
     Expire,
     Wait,
 }
@@ -107,19 +124,14 @@ struct World {
     settings: Settings,
     log: Log,
     members: [Member; 2],
+    faults: [Faults; 2],
     calls: Vec<Call>,
+    last_call: usize,
+    /// The first hash and its call, by compaction revision and revision.
+    hashes: BTreeMap<(i64, i64), (u32, usize)>,
     locks: Locks,
     watches: [Option<WatchStream>; 2],
     observers: [Option<Observer>; 2],
-}
-
-struct Call {
-    member: usize,
-    rpc: Rpc,
-    /// The end of the log when the call began, and the revision that its member had revealed.
-    start: usize,
-    revealed: i64,
-    task: JoinHandle<Result<Answer, Error>>,
 }
 
 struct Source<'a>(&'a Case<Step>, &'a spec::KeySpace);
@@ -136,26 +148,38 @@ impl requests::Source for Source<'_> {
 
 impl World {
     fn new(case: &Case<Step>) -> Self {
-        lessor::knobs::set(lessor::knobs::draw(
-            knobs::ALL.iter().chain(knobs::refusing::ALL),
-            || case.bits(),
-        ));
+        let knobs =
+            lessor::knobs::draw(knobs::ALL.iter().chain(knobs::refusing::ALL), || case.bits());
+        case.say(|| {
+            let lowered = knobs.iter().map(|(name, value)| format!(" {name}={value}"));
+            format!("lowered knobs:{}", String::from_iter(lowered))
+        });
+        lessor::knobs::set(knobs);
         let mut settings = Settings::default();
         settings.quota = case.pick(&[3_000, 20_000, 1 << 30, 1 << 30]);
-        settings.watch_batch_bytes = case.pick(&[1, 100, 1 << 20]);
+        settings.watch_batch_bytes = case.pick(&[0, 1, 100, 1 << 20]);
         settings.progress_interval = Duration::from_secs(1);
-        settings.limits.request_timeout = Duration::from_millis(500);
-        settings.limits.apply_timeout = Duration::from_millis(100);
-        case.say(|| format!("{settings:?}"));
+        settings.limits.request_timeout = REQUEST_TIMEOUT;
+        settings.limits.apply_timeout = APPLY_TIMEOUT;
+        case.say(|| {
+            format!(
+                "quota {} bytes, watch batches of {} bytes, request timeout {REQUEST_TIMEOUT:?}",
+                settings.quota, settings.watch_batch_bytes
+            )
+        });
+        case.say(|| format!("the first entries grant the leases {LEASES:?}"));
         let mut log = Log::new();
         for id in LEASES {
             log.execute(&Request::Grant { id: LeaseId::new(id), ttl: lessor::Ttl::MAX }).unwrap();
         }
         Self {
-            members: [(); 2].map(|()| Member::start(Store::default(), &settings)),
+            members: [0, 1].map(|at| Member::start(at, Store::default(), &settings)),
             settings,
             log,
+            faults: Default::default(),
             calls: Vec::new(),
+            last_call: 0,
+            hashes: BTreeMap::new(),
             locks: Locks::default(),
             watches: [None, None],
             observers: [None, None],
@@ -180,6 +204,8 @@ impl World {
             offers.optional(when(has_requests || has_responses, 30), Step::Serve(at));
             offers.optional(when(may_call, 6), Step::Read(at));
             offers.optional(when(may_call, 2), Step::Compact(at));
+            offers.optional(when(may_call, 3), Step::ReadLease(at));
+            offers.optional(when(may_call, 1), Step::Members(at));
             offers.optional(when(may_call, 12), Step::Lock(at));
             offers.optional(when(may_call && !self.locks.returned.is_empty(), 6), Step::Lead(at));
             offers.optional(when(may_call, 4), Step::WriteKey(at));
@@ -196,39 +222,47 @@ impl World {
             offers.optional(1, Step::FailCommit(at));
             offers.optional(1, Step::Crash(at));
             offers.optional(when(has_requests, 1), Step::Lag(at));
+            offers.optional(when(has_requests, 1), Step::LoseLeader(at));
         }
     }
 
     async fn take(&mut self, case: &Case<Step>, step: Step) {
-        case.say(|| format!("{step:?}"));
         let source = &Source(case, self.log.latest());
         let lease = case.pick(&LEASES);
         match step {
             Step::Write(at) => {
-                let txn = match case.below(6) {
-                    0..3 => Operation::RequestPut(requests::put(source)).into(),
-                    3 => Operation::RequestDeleteRange(requests::delete(source)).into(),
-                    _ => requests::txn(source),
+                let rpc = match case.below(6) {
+                    0..3 => Rpc::Put(requests::put(source)),
+                    3 => Rpc::Delete(requests::delete(source)),
+                    _ => Rpc::Txn(requests::txn(source)),
                 };
-                self.call(case, at, Rpc::Txn(txn));
+                self.call(case, at, rpc);
             }
-            Step::Read(at) if case.one_in(6) => self.call(case, at, Rpc::Sync),
             Step::Read(at) => {
-                self.call(
-                    case,
-                    at,
-                    Rpc::Txn(Operation::RequestRange(requests::range(source)).into()),
-                );
+                let rpc = match case.below(8) {
+                    0 => Rpc::Sync,
+                    1 => Rpc::Hash(requests::revision(source)),
+                    _ => Rpc::Range(requests::range(source)),
+                };
+                self.call(case, at, rpc);
+            }
+            Step::Compact(at) if case.one_in(3) => {
+                self.call(case, at, Rpc::CompactAutomatically(requests::revision(source)));
             }
             Step::Compact(at) => self.call(case, at, Rpc::Compact(requests::revision(source))),
             Step::Lease(at) if case.one_in(3) => self.call(case, at, Rpc::Revoke(lease)),
             Step::Lease(at) => self.call(case, at, Rpc::Grant(lease)),
+            Step::ReadLease(at) => {
+                let choices = [Rpc::KeepAlive(lease), Rpc::TimeToLive(lease), Rpc::Leases];
+                self.call(case, at, case.pick(&choices));
+            }
+            Step::Members(at) => self.call(case, at, membership_call(case)),
             Step::Lock(at) => {
                 case.reach(
                     "repeated lock",
                     self.calls.iter().any(|it| it.rpc.queued_lease() == Some(lease)),
                 );
-                let campaign = Rpc::Campaign(lease, case.pick(&["x", "y"]).into());
+                let campaign = Rpc::Campaign(lease, case.pick(&["x", "y"]));
                 self.call(case, at, if case.one_in(3) { campaign } else { Rpc::Lock(lease) });
             }
             Step::Lead(at) => {
@@ -236,7 +270,7 @@ impl World {
                 let leader = case.pick(&returned[returned.len().saturating_sub(2)..]);
                 let resign = Rpc::Resign(leader.clone());
                 let choices =
-                    [resign.clone(), resign, Rpc::Proclaim(leader, "z".into()), Rpc::Leader];
+                    [Rpc::Unlock(leader.clone()), resign, Rpc::Proclaim(leader, "z"), Rpc::Leader];
                 self.call(case, at, case.pick(&choices));
             }
             Step::WriteKey(at) => {
@@ -247,17 +281,20 @@ impl World {
                     ignore_lease: true,
                     ..PutRequest::default()
                 };
-                self.call(case, at, Rpc::Txn(Operation::RequestPut(put).into()));
+                self.call(case, at, Rpc::Put(put));
             }
-            Step::HalfClose(at) => self.watches[at].as_mut().unwrap().requests = None,
+            Step::HalfClose(at) => {
+                case.say(|| format!("watcher {at} half-closes its stream"));
+                self.watches[at].as_mut().unwrap().requests = None;
+            }
             Step::Cancel => {
                 let call = self.calls.remove(case.index(self.calls.len()));
-                case.say(|| format!("    {:?} at member {}", call.rpc, call.member));
-                call.task.abort();
+                case.say(|| format!("call {} is cancelled", call.number));
             }
             Step::Watch(at) => {
-                let stream = self.watches[at]
-                    .get_or_insert_with(|| WatchStream::open(&self.members[at].node));
+                let stream = self.watches[at].get_or_insert_with(|| {
+                    WatchStream::open(&self.members[at].node, self.faults[at])
+                });
                 let request = match (case.below(6), stream.watches.keys().next()) {
                     (0, Some(&watch_id)) => {
                         RequestUnion::CancelRequest(WatchCancelRequest { watch_id })
@@ -265,249 +302,69 @@ impl World {
                     (1, Some(_)) => RequestUnion::ProgressRequest(WatchProgressRequest {}),
                     _ => RequestUnion::CreateRequest(requests::watch(source)),
                 };
-                case.say(|| format!("    {request:?}"));
+                case.say(|| format!("watcher {at} sends member {at} {}", words::fields(&request)));
                 stream.send(request);
             }
             Step::Observe(at) => {
-                self.observers[at] = Some(Observer::open(&self.members[at].node, source.1));
+                case.say(|| format!("observer {at} opens its stream at member {at}"));
+                self.observers[at] =
+                    Some(Observer::open(&self.members[at].node, source.1, self.faults[at]));
             }
-            Step::ReadStreams(at) => self.read_streams(case, at, case.pick(&[1, 2, 100])),
+            Step::ReadStreams(at) => {
+                case.say(|| format!("the clients of member {at} read their streams"));
+                self.read_streams(case, at, case.pick(&[1, 2, 100]));
+            }
             Step::Execute(at) => {
                 self.execute(case, at, case.index(self.members[at].requests.len()));
             }
-            Step::Respond(at) => self.respond(at, case.index(self.members[at].responses.len())),
+            Step::Respond(at) => {
+                self.respond(case, at, case.index(self.members[at].responses.len()));
+            }
             Step::Serve(at) => {
                 self.serve(case, at);
-                self.apply(case, at, self.log.end());
+                self.apply(case, at, self.log.end()).await;
             }
             Step::Fail(at) => self.fail(case, at),
             Step::Apply(at) => {
                 let end = self.members[at].applied() + case.pick(&[1, 2, 100]);
-                self.apply(case, at, end.min(self.log.end()));
+                self.apply(case, at, end.min(self.log.end())).await;
             }
-            Step::Fsync(at) => {
-                let result = self.members[at].keys.flush();
-                let mut disk = self.members[at].store.0.lock().unwrap();
-                disk.durable = disk.written.clone();
-                drop(disk);
-                self.handle_commit(case, at, result);
-            }
-            Step::Install(at) => {
-                let [member, source] = self.members.get_disjoint_mut([at, 1 - at]).unwrap();
-                source.store.0.lock().unwrap().fails_after_effect = None;
-                let result = member.install(source);
-                case.reach("snapshot", result.is_ok());
-                self.locks.handle_gap(at, source.replica.revision());
-                self.handle_commit(case, at, result);
-            }
+            Step::Fsync(at) => self.fsync(case, at).await,
+            Step::Install(at) => self.install(case, at).await,
             Step::FailCommit(at) => {
-                self.members[at].store.0.lock().unwrap().fails_after_effect = Some(case.one_in(2));
+                let has_effect = case.one_in(2);
+                let time = if has_effect { "after" } else { "before" };
+                case.say(|| format!("the next commit of member {at} will fail {time} its write"));
+                self.members[at].store.0.lock().unwrap().fails_after_effect = Some(has_effect);
             }
-            Step::Crash(at) => self.restart(case, at),
-            Step::Lag(at) => self.lag(case, at).await,
+            Step::Crash(at) => self.restart(case, at).await,
+            Step::Lag(at) => self.stall(case, at, true).await,
+            Step::LoseLeader(at) => self.stall(case, at, false).await,
             Step::Expire => {
-                drop(self.log.execute(&Request::Revoke { id: LeaseId::new(lease).unwrap() }));
+                if self.log.execute(&Request::Revoke { id: LeaseId::new(lease).unwrap() }).is_ok() {
+                    let end = self.log.end();
+                    case.say(|| {
+                        format!("lease {lease} expires as entry {end}, {}", self.log.0[end])
+                    });
+                }
             }
-            Step::Wait => sleep(Duration::from_millis(case.pick(&[60, 150, 1_100]))).await,
-        }
-    }
-
-    fn call(&mut self, case: &Case<Step>, member: usize, rpc: Rpc) {
-        case.say(|| format!("    {rpc:?}"));
-        let Member { node, revealed, .. } = &self.members[member];
-        let task = tokio::spawn(rpc.clone().call(node.clone()));
-        self.calls.push(Call { member, rpc, start: self.log.end(), revealed: *revealed, task });
-    }
-
-    fn execute(&mut self, case: &Case<Step>, at: usize, position: usize) {
-        let (request, responder) = self.members[at].requests.remove(position);
-        let before = self.log.end();
-        let outcome = self.log.execute(&request);
-        if let [before, entry] = &self.log.0[before..] {
-            let revision = entry.state.revision();
-            case.say(|| {
-                format!("    entry {} at revision {revision}: {:?}", self.log.end(), entry.command)
-            });
-            self.locks.handle_entry(at, responder.is_some(), entry, &before.state);
-        }
-        self.members[at].responses.extend(responder.map(|responder| (outcome, responder)));
-    }
-
-    fn respond(&mut self, at: usize, position: usize) {
-        let (outcome, responder) = self.members[at].responses.remove(position);
-        drop(responder.send(outcome));
-    }
-
-    fn serve(&mut self, case: &Case<Step>, at: usize) {
-        (0..self.members[at].requests.len()).for_each(|_| self.execute(case, at, 0));
-        (0..self.members[at].responses.len()).for_each(|_| self.respond(at, 0));
-    }
-
-    /// Fails a request. One that is in doubt may have been executed, or may still be.
-    fn fail(&mut self, case: &Case<Step>, at: usize) {
-        let Member { requests, responses, .. } = &mut self.members[at];
-        let position = case.index(requests.len() + responses.len());
-        let (responder, error) = match position.checked_sub(requests.len()) {
-            Some(position) => (Some(responses.remove(position).1), RequestError::Unknown),
-            None if case.one_in(2) => {
-                (requests.remove(position).1, RequestError::NotPrimary { leader: None })
-            }
-            None if case.one_in(2) => (requests.remove(position).1, RequestError::Unknown),
-            None => (requests[position].1.take(), RequestError::Unknown),
-        };
-        case.say(|| format!("    request {position}: {error:?}"));
-        drop(responder.map(|responder| responder.send(Err(error))));
-    }
-
-    fn apply(&mut self, case: &Case<Step>, at: usize, end: usize) {
-        if end > self.members[at].applied() {
-            case.say(|| format!("    member {at} applies up to entry {end}"));
-            let result = self.members[at].apply(&self.log, end, case.one_in(2));
-            self.handle_commit(case, at, result);
-        }
-    }
-
-    fn handle_commit(&mut self, case: &Case<Step>, at: usize, result: Result<(), BackendError>) {
-        if let Err(error) = result {
-            assert!(error.to_string().contains("no power"), "a commit has failed: {error}");
-            case.reach("failed commit", true);
-            self.restart(case, at);
-        }
-        let member = &self.members[at];
-        assert_eq!(member.replica.revision(), self.log.0[member.applied()].state.revision());
-    }
-
-    fn restart(&mut self, case: &Case<Step>, at: usize) {
-        self.calls.extract_if(.., |call| call.member == at).for_each(|call| call.task.abort());
-        self.watches[at] = None;
-        self.observers[at] = None;
-        self.locks.handle_gap(at, i64::MAX);
-        let store = self.members[at].store.clone();
-        let mut disk = store.0.lock().unwrap();
-        disk.fails_after_effect = None;
-        if case.one_in(2) {
-            disk.written = disk.durable.clone();
-        }
-        drop(disk);
-        if case.one_in(4) {
-            KeyStore::new(store.clone(), Replica::new()).purge().unwrap();
-        }
-        self.members[at] = Member::start(store, &self.settings);
-        case.say(|| format!("    member {at} restarts at entry {}", self.members[at].applied()));
-    }
-
-    async fn lag(&mut self, case: &Case<Step>, at: usize) {
-        for _ in 0..12 {
-            self.serve(case, at);
-            self.observe(case, self.settings.limits.request_timeout / 4).await;
-        }
-        let mut calls = self.calls.iter().filter(|call| call.member == at);
-        let stuck = calls.find(|call| call.rpc.queued_lease().is_none()).map(|call| &call.rpc);
-        assert!(stuck.is_none(), "a lagging member keeps its caller waiting: {stuck:?}");
-    }
-
-    fn read_streams(&mut self, case: &Case<Step>, at: usize, count: usize) {
-        let state = self.log.latest();
-        let is_transient =
-            |error| matches!(error, Error::NoLeader | Error::Timeout | Error::Lagging);
-        for _ in 0..count {
-            let watched = self.watches[at].as_mut().map_or(Ok(None), |it| it.read(state));
-            let observed = self.observers[at].as_mut().map_or(Ok(None), |it| it.read(state));
-            if let (Ok(None), Ok(None)) = (&watched, &observed) {
-                return;
-            }
-            case.say(|| format!("    the watches get {watched:?}, and the observer {observed:?}"));
-            if let Ok(Some(response)) = &watched {
-                case.reach("events", !response.events.is_empty());
-                case.reach("compacted watch", response.compact_revision > 0);
-            }
-            case.reach("leader", matches!(observed, Ok(Some(_))));
-            self.watches[at].take_if(|_| watched.is_err());
-            self.observers[at].take_if(|_| observed.is_err());
-            assert!(watched.err().into_iter().chain(observed.err()).all(is_transient));
-        }
-    }
-
-    /// Lets time pass and all tasks run, and checks the calls that have returned.
-    async fn observe(&mut self, case: &Case<Step>, time: Duration) {
-        sleep(time).await;
-        self.members.iter_mut().for_each(Member::receive);
-        for call in self.calls.extract_if(.., |call| call.task.is_finished()) {
-            let result = tokio::task::unconstrained(call.task).now_or_never().unwrap().unwrap();
-            case.say(|| format!("    {:?} returns {result:?}", call.rpc));
-            case.reach("lagging", matches!(result, Err(Error::Lagging)));
-            call.rpc.check(&self.log, call.start, call.revealed, &result);
-            let Ok(Answer { revision, .. }) = result else { continue };
-            let revealed = &mut self.members[call.member].revealed;
-            *revealed = revision.max(*revealed);
-            if call.rpc.queued_lease().is_some() {
-                case.reach("lock", true);
-                self.locks.handle_returned(self.log.latest(), revision);
+            Step::Wait => {
+                let time = Duration::from_millis(case.pick(&[60, 150, 1_100]));
+                case.say(|| format!("{time:?} pass"));
+                self.observe(case, time).await;
             }
         }
     }
+}
 
-    async fn finish(&mut self, case: &Case<Step>) {
-        case.say(|| "the faults end".to_owned());
-        for member in &self.members {
-            member.store.0.lock().unwrap().fails_after_effect = None;
+fn membership_call(case: &Case<Step>) -> Rpc {
+    let member = |id| etcdserverpb::Member { id, is_learner: case.one_in(2), ..Default::default() };
+    match case.below(3) {
+        0 => {
+            let name = case.pick(&["m", "n"]).into();
+            Rpc::Publish(etcdserverpb::Member { name, ..member(1 + case.below(2)) })
         }
-        let all = RangeRequest { key: vec![0], range_end: vec![0], ..RangeRequest::default() };
-        (0..2).for_each(|at| {
-            self.call(case, at, Rpc::Txn(Operation::RequestRange(all.clone()).into()));
-        });
-        self.settle(case, Self::pending).await;
-        assert!(self.calls.iter().all(|call| self.members[call.member].node.has_waiters()));
-        case.say(|| "the waiters are cancelled, and the streams closed".to_owned());
-        self.calls.drain(..).for_each(|call| call.task.abort());
-        self.watches = [None, None];
-        self.observers = [None, None];
-        let is_busy = |it: &Member| it.node.has_waiters() || it.replica.subscribers() > 0;
-        self.settle(case, |world| world.members.iter().any(is_busy).then_some("a clean-up")).await;
-        case.reach("clean-up", self.locks.has_cleaned_up());
-        self.locks.check_left(self.log.latest());
-        let hash = |it: &Member| {
-            Some(it.node.hash_kv(HashKvRequest::default()).now_or_never()?.unwrap().hash)
-        };
-        if let [Some(one), Some(other)] = self.members.each_ref().map(hash) {
-            assert_eq!(one, other, "the members' hashes differ");
-        }
-    }
-
-    /// Serves everything until nothing is pending.
-    async fn settle(&mut self, case: &Case<Step>, pending: impl Fn(&Self) -> Option<&'static str>) {
-        for _ in 0..RECOVERY_ROUNDS {
-            // A call that is backing off sends its next request within this time.
-            self.observe(case, Duration::from_millis(60)).await;
-            let is_idle = |it: &Member| {
-                it.requests.is_empty() && it.responses.is_empty() && it.applied() == self.log.end()
-            };
-            if self.members.iter().all(is_idle) && pending(self).is_none() {
-                return;
-            }
-            (0..2).for_each(|at| self.serve(case, at));
-            for at in 0..2 {
-                self.apply(case, at, self.log.end());
-                self.read_streams(case, at, 100);
-            }
-        }
-        panic!("{} does not end after the faults", pending(self).unwrap_or("a series of requests"));
-    }
-
-    fn pending(&self) -> Option<&'static str> {
-        let state = self.log.latest();
-        let first = state.leader_at(state.revision(), NAME);
-        let is_queued = |lease| state.get(&locks::key(lease)).is_some_and(|kv| Some(kv) != first);
-        if !self.calls.iter().all(|call| call.rpc.queued_lease().is_some_and(is_queued)) {
-            Some("a call")
-        } else if !self.watches.iter().flatten().all(|it| it.is_current(state)) {
-            Some("the lag of a watch")
-        } else {
-            self.observers
-                .iter()
-                .flatten()
-                .any(|it| !it.is_current(state))
-                .then_some("the lag of an observer")
-        }
+        1 => Rpc::SetMembership((1..=2).filter(|_| !case.one_in(3)).map(member).collect()),
+        _ => Rpc::MemberList,
     }
 }

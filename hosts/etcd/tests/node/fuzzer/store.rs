@@ -13,22 +13,50 @@ pub(super) struct Store(pub(super) Arc<Mutex<Disk>>);
 
 #[derive(Default)]
 pub(super) struct Disk {
-    pub(super) written: Tables,
-    pub(super) durable: Tables,
+    written: Tables,
+    durable: Tables,
     /// The next commit fails, after it has taken effect or before.
     pub(super) fails_after_effect: Option<bool>,
 }
 
 #[derive(Clone, Default)]
-pub(super) struct Tables {
+struct Tables {
     applied: LogIndex,
     leases: BTreeMap<LeaseId, LeaseRecord>,
     rows: BTreeMap<(i64, u32), Vec<u8>>,
 }
 
+impl Store {
+    /// The index of the last commit.
+    pub(super) fn applied(&self) -> usize {
+        self.0.lock().unwrap().written.applied.0.try_into().unwrap()
+    }
+
+    pub(super) fn fsync(&self) {
+        let disk = &mut *self.0.lock().unwrap();
+        disk.durable = disk.written.clone();
+    }
+
+    /// Ends the process, and returns the index that the next one finds.
+    pub(super) fn crash(&self, loses_power: bool) -> usize {
+        let mut disk = self.0.lock().unwrap();
+        disk.fails_after_effect = None;
+        if loses_power {
+            disk.written = disk.durable.clone();
+        }
+        drop(disk);
+        self.applied()
+    }
+}
+
 impl Tables {
     fn apply(&mut self, transaction: Transaction) {
-        assert_eq!(transaction.after, self.applied, "the store's commits have a gap");
+        assert!(
+            transaction.after == self.applied,
+            "the store gets a commit that follows {}; expected one that follows {}",
+            transaction.after,
+            self.applied
+        );
         if transaction.reset {
             *self = Self::default();
         }
