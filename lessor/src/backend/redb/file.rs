@@ -147,7 +147,11 @@ impl StorageBackend for StoreFile {
         self.record_error(self.0.file.content.read(offset, out))
     }
 
+    /// Fails if the file was overwritten. That file may be longer, so even growth could truncate it.
     fn set_len(&self, len: u64) -> io::Result<()> {
+        if self.overwritten()?.is_some() {
+            return Err(io::Error::other(OVERWRITTEN));
+        }
         self.record_error(self.0.file.content.set_len(len))
     }
 

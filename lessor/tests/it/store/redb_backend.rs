@@ -524,6 +524,19 @@ fn rollback_detected_after_host_transaction() {
     assert!(matches!(failed, BackendError::Replaced { .. }), "{failed}");
 }
 
+/// redb grows its file to a length of its own, which would cut the end off a larger backup.
+#[test]
+fn overwritten_file_is_not_resized() {
+    let store = Store::new();
+    let backend = store.open();
+    let write = backend.database().begin_write().unwrap();
+    let mut table = write.open_table(HOSTS).unwrap();
+    fs::write(&store.path, vec![7; 4 << 20]).unwrap();
+    let inserted = table.insert(&*"a".repeat(200_000), 1).map(drop);
+    assert_eq!(fs::metadata(&store.path).unwrap().len(), 4 << 20);
+    assert!(inserted.unwrap_err().to_string().contains("was overwritten"));
+}
+
 #[test]
 fn restored_savepoint_fails_next_commit() {
     for disk in [None, Some(Disk::default())] {
