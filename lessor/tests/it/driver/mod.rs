@@ -8,6 +8,7 @@ mod concurrency;
 mod contract;
 mod deferral;
 mod flight_recorder;
+mod fuzzer;
 mod group_suite;
 mod ids;
 mod lock_check;
