@@ -109,7 +109,7 @@ impl<'a> Harness<'a> {
         self.parked.notified().await;
         self.shared.clock_reads.store(0, Ordering::Relaxed);
         // The task's own panic came first, so that is the one reported.
-        assert!(!self.shared.has_panicked.load(Ordering::Relaxed), "a task has panicked");
+        assert!(!self.shared.lock().has_panicked, "a task has panicked");
     }
 
     /// Settles, and checks every rule.

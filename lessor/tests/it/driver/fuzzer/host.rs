@@ -92,8 +92,12 @@ pub(super) fn delete(
         calls.insert((), count + 1)?;
         Ok(count)
     };
-    let number = write().map_err(|error| error.to_string())?;
     let mut world = shared.lock();
+    let number = write().map_err(|error| error.to_string()).inspect_err(|error| {
+        world.say(format_args!("  the range deleter gets: {error}"));
+        world.store.deletions.attempts.push((delete.lease, Some(error.clone())));
+        world.store.deletions.storage_error.get_or_insert(error.clone());
+    })?;
     let fails = fails_for(&world, delete.lease);
     let reason = format!("{REASON} at {}", world.now());
     world.store.deletions.calls.insert(number, delete.clone());
@@ -123,6 +127,8 @@ pub(super) struct Deletions {
     calls: BTreeMap<u32, RangeDelete>,
     /// The same calls, including those that were rolled back, with the reason of each failure.
     attempts: Vec<(LeaseId, Option<String>)>,
+    /// The disk's error, if the deleter was the first to meet it. redb reports it only once, and then fails every call.
+    pub(super) storage_error: Option<String>,
     last_retried: Option<LeaseId>,
     /// When the current delay before a retry began, and its length.
     backoff: Option<(Instant, Duration)>,
@@ -210,9 +216,17 @@ pub(super) fn check(world: &World) {
 }
 
 fn committed_calls(world: &mut World, store: &RedbBackend) -> Vec<RangeDelete> {
+    let Deletions { calls, attempts, storage_error, .. } = &mut world.store.deletions;
+    let calls = std::mem::take(calls);
+    if storage_error.is_some() {
+        // The file is unreadable until the next open, which compares it with the model.
+        return calls
+            .into_values()
+            .take(attempts.iter().filter(|it| it.1.is_none()).count())
+            .collect();
+    }
     let table = store.database().begin_read().unwrap().open_table(CALLS).ok();
     let count = table.and_then(|it| Some(it.get(()).unwrap()?.value())).unwrap_or(0);
-    let calls = std::mem::take(&mut world.store.deletions.calls);
     calls.range(..count).map(|(_, delete)| delete.clone()).collect()
 }
 

@@ -98,6 +98,7 @@ pub(super) fn connect(shared: &Shared, handle: Handle) -> Handle {
     world.say("  that client is remote");
     let (proxy, remote) = Proxy::new(Some(platform));
     world.engine.servers.push(shared.spawn(run_server(shared.clone(), proxy, handle)));
+    expect_eq("the time of a remote client's executor", &world.now(), &remote.executor().now());
     remote
 }
 

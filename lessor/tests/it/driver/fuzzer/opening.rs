@@ -64,7 +64,10 @@ pub(super) fn race(world: &mut World) -> RedbBackend {
             drop(processes.remove(position));
             match result {
                 Ok(store) => stores.push(store),
-                Err(error) => expect_outcome("a concurrent open", "open elsewhere", &Err(error)),
+                Err(BackendError::Locked { .. }) => {}
+                Err(error) => {
+                    panic!("expected an open to succeed or be locked out, but got: {error}")
+                }
             }
         }
     }
@@ -216,7 +219,7 @@ fn damage_rows(world: &mut World, write: &WriteTransaction) -> (&'static str, &'
 fn misuse(world: &mut World, bytes: Vec<u8>) {
     let directory = Directory::default();
     let disk = directory.add(STORE, bytes).disk;
-    let mut store = try_open(&directory, true).unwrap();
+    let mut store = intact(try_open(&directory, true));
     let mut after = world.store.durable;
     let write = store.database().begin_write().unwrap();
     write.open_table(OWN).unwrap();
@@ -252,7 +255,7 @@ fn overwrite(world: &mut World, bytes: Vec<u8>) {
     world.say("a copy of the store is overwritten while the host writes");
     let directory = Directory::default();
     let disk = directory.add(STORE, bytes).disk;
-    let store = try_open(&directory, true).unwrap();
+    let store = intact(try_open(&directory, true));
     let write = store.database().begin_write().unwrap();
     let mut table = write.open_table(OWN).unwrap();
     disk.damage(|bytes| bytes.fill(7));
@@ -298,6 +301,15 @@ fn try_open(directory: &Directory, has_path: bool) -> Result<RedbBackend, Backen
     let mut open = Box::pin(open(directory, has_path, 1));
     let result = (0..1_000).find_map(|_| poll_once(&mut open));
     result.expect("expected an open to end, but it has made 1,000 calls to the file system")
+}
+
+/// Unwraps the result of a call to an intact store.
+#[track_caller]
+pub(super) fn intact<T>(result: Result<T, BackendError>) -> T {
+    match result {
+        Ok(value) => value,
+        Err(error) => panic!("expected an intact store to be readable, but got: {error}"),
+    }
 }
 
 /// Checks that the text of an error contains `expected`.

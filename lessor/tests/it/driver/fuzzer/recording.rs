@@ -205,6 +205,7 @@ fn read(files: &[Vec<u8>], limit: usize) -> Vec<Vec<Event>> {
             panic!("expected a recording file to start with the member, but it does not");
         };
         expect_eq("the secret hash key in a recording", &None, &start.config.hash_key);
+        assert!(!start.unix_time.is_zero(), "expected the time of day in a recording, but got 0");
         match start.begin {
             Begin::Opened | Begin::Gap => runs.push(Vec::new()),
             Begin::NextFile => assert!(was_full, "expected a full recording file, but it has room"),
@@ -247,9 +248,11 @@ fn record_in_directory(config: &Config, member: &Member, trace: &[Event]) {
         let paths = FlightRecorder::files(&directory).unwrap();
         Vec::from_iter(paths.iter().map(|path| std::fs::read(path).unwrap()))
     };
+    // Two files are kept under any limit, so the third tests the default one.
+    record(None);
     record(None);
     let runs = read(&record(None), 64 << 20);
     let complete = Vec::from_iter(runs.iter().map(|run| *run == inputs));
-    expect_eq("whether each recording in a directory is complete", &vec![true; 2], &complete);
+    expect_eq("whether each recording in a directory is complete", &vec![true; 3], &complete);
     expect_eq("the files of a recording with a tiny limit", &2, &record(Some(1)).len());
 }

@@ -13,7 +13,7 @@ use test_support::disk;
 use super::engine::OpenFault;
 use super::files::{Directory, Inode, STORE};
 use super::host::{self, Deletions, Host, Keys};
-use super::opening::{self, SUCCESS, expect_outcome};
+use super::opening::{self, SUCCESS, expect_outcome, intact};
 use super::world::{Fault, SECOND, Shared, World, expect_eq};
 
 const FLUSH_DELAY: Duration = Duration::from_millis(100);
@@ -143,8 +143,8 @@ impl TestStore {
         expect_eq("`has_file`", &world.store.has_path, &redb.has_file());
         drop(world);
         let mut redb = Box::new(redb);
-        let Stored { applied, id_salt, snapshot, .. } = redb.load().unwrap();
-        let state = StateAt { applied, snapshot, host: redb.host_state().unwrap() };
+        let Stored { applied, id_salt, snapshot, .. } = intact(redb.load());
+        let state = StateAt { applied, snapshot, host: intact(redb.host_state()) };
         let resource = Resource::new(shared);
         let world = &mut *shared.lock();
         let durable = world.store.durable;
@@ -187,9 +187,9 @@ impl TestStore {
             Some(Change::HostState(saved)) => redb.commit_snapshot(copy, Cursor::new(saved)),
             _ => redb.commit(copy),
         })?;
-        let stored = self.redb.load().unwrap();
+        let stored = intact(self.redb.load());
         let mut state = StateAt::from(stored.clone());
-        self.redb.write_host_state(&mut state.host).unwrap();
+        intact(self.redb.write_host_state(&mut state.host));
         let world = &mut *self.shared.lock();
         world.history.at(applied).expect_in("the store", &state);
         if let Some(memory) = &mut self.memory {
@@ -201,7 +201,7 @@ impl TestStore {
         Ok(self.redb.take_replies())
     }
 
-    /// Checks that a write fails only from the damage, and names it.
+    /// Checks that a write fails only from the damage, and that the first error that the host gets names it.
     fn write(
         &mut self,
         write: impl FnOnce(&mut RedbBackend) -> Result<(), BackendError>,
@@ -221,7 +221,9 @@ impl TestStore {
             (Some(Damage::FailedFsync), Err(_)) => "input/output error",
             (Some(Damage::PowerLoss), Err(_)) => "no power",
         };
-        expect_outcome("a write to the store", expected, &result);
+        let first = world.store.deletions.storage_error.clone().filter(|_| result.is_err());
+        let first = first.map(|error| Err(BackendError::other(error)));
+        expect_outcome("a write to the store", expected, first.as_ref().unwrap_or(&result));
         if let Err(error) = &result {
             world.say(format_args!("  the store fails: {error}"));
             world.engine.has_store_failed = true;

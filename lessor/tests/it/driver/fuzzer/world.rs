@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt::{Debug, Display};
 use std::ops::Deref;
 use std::pin::pin;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::AtomicU32;
 use std::sync::{Arc, Mutex, MutexGuard, TryLockError};
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ pub(super) struct Inner {
     world: Mutex<World>,
     /// Tells the clients that no task can run, so that they check their rules.
     pub(super) idle: Notify,
-    pub(super) has_panicked: AtomicBool,
+
     /// How often the clock was read in this step. It exposes a busy loop, which would hang on a paused clock.
     pub(super) clock_reads: AtomicU32,
 }
@@ -59,6 +59,8 @@ pub(super) struct World {
     pub(super) healthy_since: Option<Instant>,
     disruptions: u64,
     pub(super) random: u64,
+    /// Whether a task has broken a rule. What other tasks do after that would only mislead.
+    pub(super) has_panicked: bool,
     /// `Some` in the replay that is printed.
     pub(super) words: Option<Vec<String>>,
     pub(super) reached: BTreeSet<&'static str>,
@@ -149,8 +151,9 @@ pub(super) struct OnDrop(Shared, Box<dyn FnMut(&mut World) + Send>);
 
 impl Drop for OnDrop {
     fn drop(&mut self) {
-        self.0.has_panicked.fetch_or(std::thread::panicking(), Ordering::Relaxed);
-        (self.1)(&mut self.0.lock());
+        let world = &mut *self.0.lock();
+        world.has_panicked |= std::thread::panicking();
+        (self.1)(world);
     }
 }
 
@@ -201,7 +204,7 @@ impl World {
     }
 
     pub(super) fn say(&mut self, words: impl Display) {
-        if let Some(lines) = &mut self.words {
+        if let Some(lines) = self.words.as_mut().filter(|_| !self.has_panicked) {
             lines.push(format!("{} {words}", self.clock.now()));
         }
     }
