@@ -4,6 +4,7 @@ use lessor::MemberId;
 use raft::eraftpb::{Entry, HardState, SnapshotMetadata};
 
 use super::disk::{Batch, Saved, Voters};
+use super::lineage::Lineage;
 use super::stakes::Stakes;
 use crate::directory::Directory;
 use crate::identity::Stores;
@@ -13,11 +14,12 @@ pub(crate) struct Model {
     pub(crate) base: (u64, u64),
     pub(crate) entries: Vec<Entry>,
     pub(crate) hard_state: HardState,
-    voters: Voters,
+    pub(crate) voters: Voters,
     /// `None` before the first batch.
-    stores: Option<Stores>,
-    directory: Directory,
-    installing: Option<SnapshotMetadata>,
+    pub(crate) stores: Option<Stores>,
+    pub(crate) directory: Directory,
+    pub(crate) installing: Option<SnapshotMetadata>,
+    pub(crate) lineage: Lineage,
     pub(crate) stakes: Option<Stakes>,
 }
 
@@ -32,6 +34,7 @@ impl Model {
         replace(&mut self.voters, batch.voters.as_ref());
         replace(&mut self.directory, batch.directory.as_ref());
         replace(&mut self.installing, batch.installing.as_ref());
+        replace(&mut self.lineage, batch.lineage.as_ref());
         self.stores = batch.stores.clone().or(self.stores.take());
         self.stakes = batch.stakes.clone().or(self.stakes.take());
     }
@@ -75,6 +78,7 @@ impl From<Saved> for Model {
             stores: Some(stores),
             directory,
             installing,
+            lineage: Lineage::default(),
             stakes: None,
         }
     }

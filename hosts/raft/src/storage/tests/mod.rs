@@ -11,13 +11,19 @@ use self::files::{BLOCK_BYTES as BLOCK, Files, JOURNAL, STORE};
 use super::disk::{Batch, Voters};
 use super::files::FileSystem;
 use super::journal_file::BesideStore;
+use super::lineage::Lineage;
 use super::model::Model;
+use super::stakes::Stakes;
 use super::store::Store;
 use crate::identity::Stores;
 use crate::{RaftError, Remedy};
 
+mod batches;
+mod expected;
 mod files;
 mod fuzzer;
+mod procedures;
+mod step;
 
 const JOURNAL_BLOCKS: usize = 6;
 
@@ -38,7 +44,10 @@ fn open_log(
 ) -> Result<(Store, Model), RaftError> {
     let journal = Box::new(BesideStore::new(files.clone(), STORE.as_ref(), Some(|it| it)));
     let (store, saved) = Store::open(leases.database(), MemberId(1), Some(journal), journal_id)?;
-    Ok((store, saved.map(Model::from).unwrap_or_default()))
+    let mut log = saved.map(Model::from).unwrap_or_default();
+    log.lineage = Lineage::load(&leases.database())?;
+    log.stakes = Stakes::load(&leases.database())?;
+    Ok((store, log))
 }
 
 struct Member {
