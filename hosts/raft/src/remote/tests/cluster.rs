@@ -3,14 +3,18 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, StreamExt as _};
-use lessor::driver::WatchEvent;
-use lessor::driver::proxy::{Proxy, ProxyCall, Responder, Scope, Watcher};
-use lessor::{Item, LeaseId, LogIndex, MemberId, Request, RequestError, Response, Term, Ttl};
+use lessor::driver::proxy::{Proxy, ProxyCall, REFUSED, Responder, Scope, Watcher};
+use lessor::driver::{Handle, Rejection, RejectionKind, WatchEvent};
+use lessor::{
+    Error, Item, LeaseId, LogIndex, MemberId, Request, RequestError, Response, Term, Ttl,
+};
+use test_support::fuzz::Case;
 use tokio::sync::Semaphore;
 
-use super::Local;
-use crate::remote::server::ClientServer;
+use super::calls::{call_id, is_write};
+use crate::remote::server::{ClientServer, Engine, Outcome};
 use crate::transport::platform::Platform as _;
 use crate::transport::tests::network::{GROUP, Network};
 use crate::{Security, Status};
@@ -25,13 +29,13 @@ pub(super) struct Cluster {
     pub(super) members: Vec<Member>,
     /// The holders at each index.
     pub(super) log: Vec<Holders>,
-    /// The logs from before each recovery.
-    lost_logs: Vec<Vec<Holders>>,
     pub(super) term: Term,
     leader: usize,
     /// How often each request has arrived, and the response to those that were executed.
     arrivals: BTreeMap<LeaseId, u32>,
     responses: BTreeMap<LeaseId, Response>,
+    /// What the members have answered to each request, as its caller must see it.
+    outcomes: BTreeMap<LeaseId, Vec<Outcome>>,
 }
 
 pub(super) struct Member {
@@ -53,11 +57,49 @@ pub(super) enum Fate {
     LostInDoubt,
     NotPrimary,
     Stopped,
+    NotFound,
+    OverLimit,
 }
 
 impl Fate {
-    pub(super) const FAILURES: [Self; 4] =
-        [Self::ExecutedInDoubt, Self::LostInDoubt, Self::NotPrimary, Self::Stopped];
+    pub(super) const FAILURES: [Self; 6] = [
+        Self::ExecutedInDoubt,
+        Self::LostInDoubt,
+        Self::NotPrimary,
+        Self::Stopped,
+        Self::NotFound,
+        Self::OverLimit,
+    ];
+
+    pub(super) fn words(self) -> &'static str {
+        match self {
+            Self::Served => "serves",
+            Self::ExecutedInDoubt => "executes, but answers Unknown to",
+            Self::LostInDoubt => "drops, and answers Unknown to",
+            Self::NotPrimary => "answers NotPrimary to",
+            Self::Stopped => "answers Stopped to",
+            Self::NotFound => "answers LeaseNotFound to",
+            Self::OverLimit => "is at a limit, and rejects",
+        }
+    }
+}
+
+/// An engine that turns [`REFUSED`] into a rejection, as a listener's policy gives one.
+struct Limited(Handle);
+
+impl Engine for Limited {
+    fn handle(&self) -> Option<Handle> {
+        Some(self.0.clone())
+    }
+
+    fn request(&self, request: Request) -> BoxFuture<'_, Result<Outcome, Rejection>> {
+        Box::pin(async move {
+            match self.0.request(request).await.map_err(Into::into) {
+                Err(REFUSED) => Err(Rejection::new(RejectionKind::Limit, "over the limit")),
+                outcome => Ok(outcome),
+            }
+        })
+    }
 }
 
 impl Cluster {
@@ -68,7 +110,7 @@ impl Cluster {
             let platform = Arc::new(network.clone());
             let server = ClientServer::new(id_of(at), GROUP, Security::None, connections, platform);
             let (engine, handle) = Proxy::new(None);
-            let local = Arc::new(Local(handle));
+            let local = Arc::new(Limited(handle));
             let mut incoming = network.listen(&address(at)).await.unwrap();
             let acceptor = server.clone();
             tokio::spawn(async move {
@@ -88,27 +130,30 @@ impl Cluster {
         let mut cluster = Self {
             members,
             log: vec![Holders::new()],
-            lost_logs: Vec::new(),
             term: Term(1),
             leader: 0,
             arrivals: BTreeMap::new(),
             responses: BTreeMap::new(),
+            outcomes: BTreeMap::new(),
         };
-        (0..size).for_each(|at| cluster.notify(at));
+        (0..size).for_each(|at| cluster.notify(at, true));
         cluster
     }
 
     /// Takes the calls that have reached the engines.
-    pub(super) fn receive(&mut self) {
-        for member in &mut self.members {
+    pub(super) fn receive<A>(&mut self, case: &Case<A>) {
+        for (at, member) in self.members.iter_mut().enumerate() {
             while let Some(call) = tokio::task::unconstrained(member.engine.recv()).now_or_never() {
                 match call.expect("the server keeps its handle") {
                     ProxyCall::Request(_, request, responder, _) => {
+                        case.say(|| format!("    `{request}` reaches member {}", id_of(at)));
                         if let Some(id) = call_id(&request) {
                             let arrivals = self.arrivals.entry(id).or_default();
                             *arrivals += 1;
-                            let is_write = matches!(request, Request::Attach { .. });
-                            assert!(!is_write || *arrivals == 1, "write {id} has arrived twice");
+                            assert!(
+                                !is_write(&request) || *arrivals == 1,
+                                "expected the write `{request}` to reach the engines once, but it has arrived twice"
+                            );
                         }
                         member.requests.push((request, responder));
                     }
@@ -126,27 +171,54 @@ impl Cluster {
         let (request, responder) = self.members[at].requests.remove(position);
         let executed =
             matches!(fate, Fate::Served | Fate::ExecutedInDoubt).then(|| self.execute(&request));
-        let _ = responder.send(match fate {
+        let outcome = match fate {
             Fate::Served => Ok(executed.unwrap()),
             Fate::ExecutedInDoubt | Fate::LostInDoubt => Err(RequestError::Unknown),
             Fate::NotPrimary => Err(RequestError::NotPrimary { leader: Some(id_of(self.leader)) }),
             Fate::Stopped => Err(RequestError::Stopped),
-        });
+            Fate::NotFound => Err(RequestError::Refused(Error::LeaseNotFound)),
+            Fate::OverLimit => Err(REFUSED),
+        };
+        if let Some(id) = call_id(&request) {
+            // `Stopped` would tell the caller that its own client has ended.
+            let seen = if fate == Fate::Stopped {
+                Err(RequestError::NotPrimary { leader: None })
+            } else {
+                outcome.clone()
+            };
+            self.outcomes.entry(id).or_default().push(seen);
+        }
+        let _ = responder.send(outcome);
         request
     }
 
-    /// Executes a request. Each one has a response that no other has.
+    /// Executes a request. Most responses are unique, so that one for another call is noticed.
     fn execute(&mut self, request: &Request) -> Response {
         let Some(id) = call_id(request) else {
             let id = LeaseId::new(-2).unwrap();
             return Response::Granted { id, ttl: Ttl::from_secs(1), index: self.append(None) };
         };
-        let response = if let Request::Attach { items, .. } = request {
-            Response::Applied { index: self.append(Some((items[0].clone(), Some(id)))) }
-        } else if let Request::Renew { .. } = request {
-            Response::Renewed { ttl: Ttl::from_secs(id.get().unsigned_abs()) }
-        } else {
-            Response::Items(Some(vec![Item::from(id.to_string())]))
+        let response = match request {
+            Request::Grant { ttl, .. } | Request::GrantOnce { ttl, .. } => {
+                Response::Granted { id, ttl: *ttl, index: self.append(None) }
+            }
+            Request::Attach { items, .. } | Request::Claim { items, .. } => {
+                Response::Applied { index: self.append(Some((items[0].clone(), Some(id)))) }
+            }
+            Request::Detach { items, .. } => {
+                Response::Applied { index: self.append(Some((items[0].clone(), None))) }
+            }
+            Request::Revoke { .. } => Response::Applied { index: self.append(None) },
+            Request::Host(_) => Response::Host { index: self.append(None), reply: vec![1] },
+            Request::Renew { .. } => {
+                Response::Renewed { ttl: Ttl::from_secs(id.get().unsigned_abs()) }
+            }
+            Request::Items { .. } => Response::Items(Some(vec![Item::from(id.to_string())])),
+            Request::LeaseOf { .. } => Response::LeaseOf(Some(id)),
+            Request::Lookup { .. } => Response::Lookup(None),
+            Request::TimeToLive { .. } => Response::TimeToLive(None),
+            Request::Leases { .. } => Response::Leases(Vec::new()),
+            Request::Promote | Request::Demote => unreachable!("neither has an ID"),
         };
         self.responses.insert(id, response.clone());
         response
@@ -209,12 +281,12 @@ impl Cluster {
         self.leader = leader;
     }
 
-    /// Tells a member's clients who leads.
-    pub(super) fn notify(&mut self, at: usize) {
+    /// Tells a member's clients its term, and who leads if it knows that.
+    pub(super) fn notify(&mut self, at: usize, knows_leader: bool) {
         self.members[at].term = self.term;
         self.members[at].server.set_status(&Status {
             member: id_of(at),
-            leader: Some(id_of(self.leader)),
+            leader: knows_leader.then_some(id_of(self.leader)),
             term: self.term,
             committed: LogIndex(0),
             applied: LogIndex(0),
@@ -227,7 +299,6 @@ impl Cluster {
 
     /// Starts the cluster again from a backup at this index.
     pub(super) fn recover(&mut self, index: usize) {
-        self.lost_logs.push(self.log.clone());
         self.log.truncate(index + 1);
         for member in &mut self.members {
             member.applied = index;
@@ -236,13 +307,8 @@ impl Cluster {
         }
     }
 
-    pub(super) fn has_recovered(&self) -> bool {
-        !self.lost_logs.is_empty()
-    }
-
-    pub(super) fn states_at(&self, index: LogIndex) -> impl Iterator<Item = &Holders> {
-        let index = usize::try_from(index.0).unwrap();
-        self.lost_logs.iter().chain([&self.log]).filter_map(move |log| log.get(index))
+    pub(super) fn outcomes(&self, id: LeaseId) -> &[Outcome] {
+        self.outcomes.get(&id).map_or(&[], Vec::as_slice)
     }
 
     pub(super) fn arrivals(&self, id: LeaseId) -> u32 {
@@ -254,15 +320,6 @@ impl Cluster {
     }
 }
 
-fn id_of(member: usize) -> MemberId {
+pub(super) fn id_of(member: usize) -> MemberId {
     MemberId(member as u64 + 1)
-}
-
-/// The ID of a caller's request; `None` for the client's own probe.
-fn call_id(request: &Request) -> Option<LeaseId> {
-    let (Request::Attach { id, .. } | Request::Renew { id } | Request::Items { id, .. }) = request
-    else {
-        return None;
-    };
-    Some(*id)
 }

@@ -1,34 +1,42 @@
 //! A remote client and up to three servers, under broken connections, new leaders, cancellations and a recovery.
 //!
-//! A write arrives at most once. A call that is refused has had no effect, and each call ends by its timeout. A watch
-//! shows the holders at its index. Retries are paced, and once the faults end, every caller is served soon.
+//! A write arrives at most once, and a call that is refused has had no effect. Retries are paced, and once the faults
+//! end, every caller is served soon. [`calls`] and [`watches`](super::watches) have the rules for what a caller gets.
 #![expect(clippy::disallowed_methods, reason = "the runtime's clock is paused")]
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::FutureExt as _;
-use lessor::driver::{Handle, WatchEvent};
+use lessor::driver::Handle;
 use lessor::{Item, LeaseId, LogIndex, Request, RequestError};
 use test_support::fuzz::{Case, Fuzzer, Offers, when};
-use tokio::sync::mpsc;
-use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
-use super::cluster::{Cluster, Fate, Holders, address};
+use super::calls::{self, Call, Ending, is_write};
+use super::cluster::{Cluster, Fate, address, id_of};
+use super::watches::Watch;
 use crate::remote::client::{ClientConfig, start_client};
-use crate::remote::server::Outcome;
 use crate::transport::platform::Platform;
 use crate::transport::tests::network::{Direction, LATENCY, Network};
 
 const FUZZER: Fuzzer = Fuzzer {
-    seeds: 500,
+    seeds: 480,
     steps: 80,
-    situations: &["served", "in doubt", "refused", "retried", "lagged", "lower index"],
+    situations: &[
+        "served",
+        "in doubt",
+        "disconnected",
+        "refused",
+        "rejected",
+        "retried",
+        "lagged",
+        "lower index",
+    ],
 };
 /// A dead connection is noticed in 3 s, a hung handshake in 2 s, and a lost index within a second more.
 const RECOVERY_TIME: Duration = Duration::from_secs(7);
+/// A client dials again within this time after a connection has broken.
+const REDIAL_TIME: Duration = Duration::from_millis(600);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 #[test]
@@ -77,31 +85,14 @@ struct World {
     timeout: Duration,
     /// The members whose connections deliver nothing while time passes.
     stalled: Vec<bool>,
-    /// Each request has a lease ID of its own, which identifies it.
     last_id: i64,
     calls: Vec<Call>,
-    refused: Vec<LeaseId>,
+    refused: Vec<Call>,
+    /// The writes that have failed as if their connection had broken, and when, until the client dials again.
+    disconnected: Vec<(Call, Instant)>,
     watches: Vec<Watch>,
     /// The changes of leader or connection so far, each of which may cause a retry.
     changes: u32,
-}
-
-struct Call {
-    id: LeaseId,
-    is_write: bool,
-    /// Whether it is a write or a renew.
-    has_effect: bool,
-    start: Instant,
-    task: JoinHandle<(Outcome, Instant)>,
-}
-
-struct Watch {
-    prefix: Item,
-    events: mpsc::UnboundedReceiver<(LogIndex, WatchEvent)>,
-    task: JoinHandle<()>,
-    index: LogIndex,
-    /// `None` until the holders arrive.
-    holders: Option<Holders>,
 }
 
 impl World {
@@ -127,6 +118,7 @@ impl World {
             last_id: 0,
             calls: Vec::new(),
             refused: Vec::new(),
+            disconnected: Vec::new(),
             watches: Vec::new(),
             changes: 3,
         };
@@ -160,16 +152,32 @@ impl World {
     }
 
     async fn take(&mut self, case: &Case<Step>, step: Step) {
-        case.say(|| format!("{step:?}"));
         let item = Item::from(case.pick(&["a", "ab", "b"]));
+        let say = |at, words: &str| case.say(|| format!("member {} {words}", id_of(at)));
         match step {
-            Step::Write => self.call(case, true, |id| Request::Attach { id, items: vec![item] }),
-            Step::Read if case.one_in(2) => self.call(case, false, |id| Request::Renew { id }),
-            Step::Read => self.call(case, false, |id| Request::Items { id, after: None, limit: 1 }),
-            Step::Watch => self.watch(case.one_in(2)),
-            Step::Cancel => self.calls.remove(case.index(self.calls.len())).task.abort(),
-            Step::Unwatch => self.watches.remove(case.index(self.watches.len())).task.abort(),
+            Step::Write => self.call(case, |id| calls::draw_write(case, id, item)),
+            Step::Read => self.call(case, |id| calls::draw_read(case, id)),
+            Step::Watch => {
+                let watch = Watch::start(self.client.clone(), case.one_in(2), self.timeout);
+                case.say(|| format!("the client watches `{}`", watch.prefix));
+                self.watches.push(watch);
+            }
+            Step::Cancel => {
+                let call = self.calls.remove(case.index(self.calls.len()));
+                case.say(|| format!("the client cancels `{}`", call.request));
+                call.cancel();
+            }
+            Step::Unwatch => {
+                let watch = self.watches.remove(case.index(self.watches.len()));
+                case.say(|| format!("the client drops a watch of `{}`", watch.prefix));
+                watch.task.abort();
+            }
             Step::Deliver(at, direction) => {
+                let is_inbound = direction == Direction::ToListener;
+                say(
+                    at,
+                    if is_inbound { "receives from the client" } else { "sends to the client" },
+                );
                 self.network.hold(&address(at), direction, false);
                 sleep(LATENCY).await;
                 self.network.hold(&address(at), direction, true);
@@ -177,39 +185,69 @@ impl World {
             Step::Serve(at) | Step::Fail(at) => {
                 let fate =
                     if step == Step::Serve(at) { Fate::Served } else { case.pick(&Fate::FAILURES) };
-                let position = case.index(self.cluster.members[at].requests.len());
-                let request = self.cluster.serve(at, position, fate);
-                case.say(|| format!("    {fate:?}: {request:?}"));
+                self.serve(case, at, case.index(self.cluster.members[at].requests.len()), fate);
             }
-            Step::CatchUp(at) => self.cluster.catch_up(at),
+            Step::CatchUp(at) => {
+                say(at, "applies the log");
+                self.cluster.catch_up(at);
+            }
             Step::Lag(at) => {
+                say(at, "drops its watches as lagging");
                 self.cluster.members[at].watchers.retain(|_, (_, has_begun)| !*has_begun);
             }
-            Step::Elect(at) => self.cluster.elect(at),
-            Step::Notify(at) => self.notify(at),
-            Step::Reset(at) => self.network.reset(&address(at)),
-            Step::Stall(at) => self.stalled[at] ^= true,
+            Step::Elect(at) => {
+                say(at, "is elected");
+                self.cluster.elect(at);
+            }
+            Step::Notify(at) => {
+                let knows_leader = !case.one_in(4);
+                say(at, if knows_leader { "announces the leader" } else { "knows no leader" });
+                self.notify(at, knows_leader);
+            }
+            Step::Reset(at) => {
+                say(at, "loses its connection");
+                self.network.reset(&address(at));
+            }
+            Step::Stall(at) => {
+                self.stalled[at] ^= true;
+                say(
+                    at,
+                    if self.stalled[at] { "becomes unreachable" } else { "is reachable again" },
+                );
+            }
             Step::Change => {
                 let holder = LeaseId::new(-1).filter(|_| case.one_in(2));
-                self.cluster.append(Some((item, holder)));
+                let index = self.cluster.append(Some((item.clone(), holder)));
+                let verb = if holder.is_some() { "attaches" } else { "detaches" };
+                case.say(|| format!("another client {verb} `{item}` at {index}"));
             }
             Step::Recover => {
+                let index = case.index(self.cluster.log.len());
+                case.say(|| {
+                    format!("all connections break, and the cluster is restored to #{index}")
+                });
                 (0..self.stalled.len()).for_each(|at| self.network.reset(&address(at)));
                 // The old processes are gone before the new ones serve.
                 self.observe(case).await;
-                self.cluster.recover(case.index(self.cluster.log.len()));
+                self.cluster.recover(index);
+                self.watches.iter_mut().for_each(|it| it.handle_recovery(LogIndex(index as u64)));
             }
             Step::Wait => {
                 let time = Duration::from_millis(case.pick(&[10, 10, 120, 120, 600, 3_500]));
-                case.say(|| format!("    for {time:?}"));
+                case.say(|| format!("{time:?} pass"));
                 self.wait(time).await;
             }
         }
     }
 
-    fn notify(&mut self, at: usize) {
+    fn serve(&mut self, case: &Case<Step>, at: usize, position: usize, fate: Fate) {
+        let request = self.cluster.serve(at, position, fate);
+        case.say(|| format!("member {} {} `{request}`", id_of(at), fate.words()));
+    }
+
+    fn notify(&mut self, at: usize, knows_leader: bool) {
         self.changes += 1;
-        self.cluster.notify(at);
+        self.cluster.notify(at, knows_leader);
     }
 
     /// Lets time pass, during which the connections deliver unless they are stalled.
@@ -226,113 +264,120 @@ impl World {
         hold(&|_| true);
     }
 
-    fn call(
-        &mut self,
-        case: &Case<Step>,
-        is_write: bool,
-        request: impl FnOnce(LeaseId) -> Request,
-    ) {
+    fn call(&mut self, case: &Case<Step>, request: impl FnOnce(LeaseId) -> Request) {
         self.last_id += 1;
-        let id = LeaseId::new(self.last_id).unwrap();
-        let request = request(id);
-        case.say(|| format!("    {request:?}"));
-        let has_effect = !matches!(request, Request::Items { .. });
-        let client = self.client.clone();
-        let task = tokio::spawn(async move {
-            (client.request(request).await.map_err(Into::into), Instant::now())
-        });
-        self.calls.push(Call { id, is_write, has_effect, start: Instant::now(), task });
+        let request = request(LeaseId::new(self.last_id).unwrap());
+        case.say(|| format!("the client calls `{request}`"));
+        self.calls.push(Call::start(&self.client, request, self.dialled()));
     }
 
-    fn watch(&mut self, is_prefix: bool) {
-        let prefix = if is_prefix { Item::from("a") } else { Item::from("b") };
-        let key = prefix.clone();
-        let client = self.client.clone();
-        let (sender, events) = mpsc::unbounded_channel();
-        let task = tokio::spawn(async move {
-            let started =
-                if is_prefix { client.watch_prefix(key).await } else { client.watch(key).await };
-            let Ok(mut watch) = started else { return };
-            loop {
-                let event = watch.recv().await.expect("a watch that has begun never fails");
-                sender.send((watch.index(), event)).unwrap();
-            }
-        });
-        self.watches.push(Watch { prefix, events, task, index: LogIndex(0), holders: None });
+    fn dialled(&self) -> usize {
+        (0..self.stalled.len()).map(|at| self.network.connections_to(&address(at))).sum()
     }
 
     /// Lets all tasks run, and checks what the callers and the members have received.
     async fn observe(&mut self, case: &Case<Step>) {
         sleep(Duration::from_millis(1)).await;
-        self.cluster.receive();
-        let connections: usize =
-            (0..self.stalled.len()).map(|at| self.network.connections_to(&address(at))).sum();
-        for mut call in std::mem::take(&mut self.calls) {
+        self.cluster.receive(case);
+        let dialled = self.dialled();
+        for call in std::mem::take(&mut self.calls) {
             let arrivals = self.cluster.arrivals(call.id);
             let paced = call.start.elapsed().as_millis() / RETRY_INTERVAL.as_millis();
-            let allowed = 1 + paced + u128::from(self.changes) + 2 * connections as u128;
+            let allowed = 1 + paced + u128::from(self.changes) + 2 * dialled as u128;
             case.reach("retried", arrivals > 1);
-            assert!(u128::from(arrivals) <= allowed, "call {} was sent {arrivals} times", call.id);
-            if let Some(result) = (&mut call.task).now_or_never() {
-                let (outcome, end) = result.unwrap();
-                case.say(|| format!("    call {} returns {outcome:?}", call.id));
-                self.check_outcome(case, &call, outcome, end - call.start);
-            } else {
-                let is_late = call.start.elapsed() > self.timeout + Duration::from_millis(5);
-                assert!(!is_late, "call {} has outlasted its timeout", call.id);
-                self.calls.push(call);
-            }
+            assert!(
+                u128::from(arrivals) <= allowed,
+                "expected at most {allowed} attempts of `{}`, but the client has made {arrivals}",
+                call.request
+            );
+            self.poll_call(case, call);
         }
-        for id in &self.refused {
-            assert_eq!(self.cluster.response(*id), None, "call {id} was refused, and executed");
+        for Call { id, request, .. } in &self.refused {
+            assert!(
+                self.cluster.response(*id).is_none(),
+                "expected no effect of `{request}`, which has returned NotPrimary, but a member has executed it"
+            );
+        }
+        self.disconnected.retain(|(call, _)| call.dialled == dialled);
+        for (Call { request, .. }, end) in &self.disconnected {
+            assert!(
+                end.elapsed() < REDIAL_TIME,
+                "expected `{request}` to return its member's answer, but it has returned Unknown, and no connection has broken"
+            );
         }
         for watch in &mut self.watches {
-            watch.check_events(case, &self.cluster);
+            watch.check_events(case, &self.cluster.log);
         }
         self.watches.retain(|watch| !watch.task.is_finished());
     }
 
-    fn check_outcome(&mut self, case: &Case<Step>, call: &Call, outcome: Outcome, time: Duration) {
-        let Call { id, is_write, .. } = *call;
-        assert!(time <= self.timeout + Duration::from_millis(5), "call {id} took {time:?}");
-        assert!(outcome.is_ok() || is_write || time >= self.timeout, "call {id} gave up early");
-        match outcome {
-            Ok(response) => {
-                case.reach("served", true);
-                assert_eq!(Some(&response), self.cluster.response(id), "the response to call {id}");
-            }
-            Err(RequestError::Unknown) => case.reach("in doubt", is_write),
-            Err(RequestError::NotPrimary { .. }) => {
-                case.reach("refused", true);
-                // A read may have been served without the client learning of it.
-                self.refused.extend(call.has_effect.then_some(id));
-            }
-            Err(error) => panic!("call {id} has failed with {error:?}"),
+    fn poll_call(&mut self, case: &Case<Step>, mut call: Call) {
+        let Some((outcome, ending)) = call.poll(self.cluster.outcomes(call.id), self.timeout)
+        else {
+            return self.calls.push(call);
+        };
+        let request = &call.request;
+        case.say(|| format!("    `{request}` returns {}", calls::describe(&outcome)));
+        case.reach("served", outcome.is_ok());
+        case.reach("in doubt", is_write(request) && outcome == Err(RequestError::Unknown));
+        case.reach("rejected", matches!(outcome, Err(RequestError::Refused(_))));
+        // A read may have been served without the client learning of it.
+        let has_effect = is_write(request) || matches!(request, Request::Renew { .. });
+        if ending == Ending::Disconnect {
+            case.reach("disconnected", true);
+            self.disconnected.push((call, Instant::now()));
+        } else if has_effect && matches!(outcome, Err(RequestError::NotPrimary { .. })) {
+            case.reach("refused", true);
+            self.refused.push(call);
         }
     }
 
     async fn finish(&mut self, case: &Case<Step>) {
-        case.say(|| "the faults end".to_owned());
+        case.say(|| "the faults end, and all members announce the leader".to_owned());
         self.stalled.fill(false);
-        (0..self.stalled.len()).for_each(|at| self.notify(at));
+        (0..self.stalled.len()).for_each(|at| self.notify(at, true));
         let start = Instant::now();
         let mut probe = None;
         while let Some(pending) = self.pending(probe) {
             assert!(
                 start.elapsed() < RECOVERY_TIME,
-                "{pending}, {RECOVERY_TIME:?} after the faults"
+                "{RECOVERY_TIME:?} after the faults, {pending}"
             );
             if self.calls.is_empty() && probe.and_then(|id| self.cluster.response(id)).is_none() {
-                self.call(case, true, |id| Request::Attach { id, items: vec![Item::from("a")] });
+                self.call(case, |id| Request::Attach { id, items: vec![Item::from("a")] });
                 probe = LeaseId::new(self.last_id);
             }
             self.serve_all(case, Duration::from_millis(10) + start.elapsed() / 8).await;
         }
-        case.say(|| "the watches are dropped".to_owned());
+        case.say(|| "the client drops its watches".to_owned());
         self.watches.drain(..).for_each(|watch| watch.task.abort());
         let start = Instant::now();
-        while self.cluster.members.iter().any(|member| !member.watchers.is_empty()) {
-            assert!(start.elapsed() < RECOVERY_TIME, "a member keeps a watch that was dropped");
+        while let Some(at) = self.cluster.members.iter().position(|it| !it.watchers.is_empty()) {
+            assert!(
+                start.elapsed() < RECOVERY_TIME,
+                "expected member {} to end a dropped watch, but it has it after {RECOVERY_TIME:?}",
+                id_of(at)
+            );
+            self.serve_all(case, Duration::from_millis(10) + start.elapsed()).await;
+        }
+        if case.one_in(4) {
+            self.stop(case).await;
+        }
+    }
+
+    /// A client that is stopped finishes its earlier calls under the same rules, and then ends.
+    async fn stop(&mut self, case: &Case<Step>) {
+        self.call(case, |id| calls::draw_read(case, id));
+        self.observe(case).await;
+        case.say(|| "the client is stopped".to_owned());
+        let client = self.client.clone();
+        let stopping = tokio::spawn(async move { client.stop().await.unwrap() });
+        let start = Instant::now();
+        while !self.calls.is_empty() || !stopping.is_finished() {
+            assert!(
+                start.elapsed() < RECOVERY_TIME,
+                "expected `stop` to return, but it waits after {RECOVERY_TIME:?}"
+            );
             self.serve_all(case, Duration::from_millis(10) + start.elapsed()).await;
         }
     }
@@ -340,7 +385,7 @@ impl World {
     async fn serve_all(&mut self, case: &Case<Step>, time: Duration) {
         for at in 0..self.stalled.len() {
             while !self.cluster.members[at].requests.is_empty() {
-                self.cluster.serve(at, 0, Fate::Served);
+                self.serve(case, at, 0, Fate::Served);
             }
         }
         (0..self.stalled.len()).for_each(|at| self.cluster.catch_up(at));
@@ -349,45 +394,19 @@ impl World {
     }
 
     fn pending(&self, probe: Option<LeaseId>) -> Option<String> {
-        let is_stale = |watch: &&Watch| {
-            watch.holders != Some(under(&watch.prefix, self.cluster.log.last().unwrap()))
-        };
+        let state = self.cluster.log.last().unwrap();
         if let Some(call) = self.calls.first() {
-            Some(format!("call {} still waits", call.id))
+            let arrivals = self.cluster.arrivals(call.id);
+            Some(format!(
+                "expected an answer to `{}`, but it waits, and has reached an engine {arrivals} times",
+                call.request
+            ))
         } else if probe.and_then(|id| self.cluster.response(id)).is_none() {
-            Some("no write has succeeded".to_owned())
+            Some("expected a write to succeed, but each has failed".to_owned())
+        } else if !self.disconnected.is_empty() {
+            Some("expected a new connection, but the client dials none".to_owned())
         } else {
-            let stale = self.watches.iter().find(is_stale)?;
-            Some(format!("a watch of {:?} has {:?}", stale.prefix, stale.holders))
+            self.watches.iter().find(|watch| !watch.shows(state)).map(|it| it.difference(state))
         }
     }
-}
-
-impl Watch {
-    fn check_events(&mut self, case: &Case<Step>, cluster: &Cluster) {
-        while let Ok((index, event)) = self.events.try_recv() {
-            case.say(|| format!("    a watch of {:?} gets {event:?} at {index}", self.prefix));
-            case.reach("lower index", index < self.index);
-            assert!(index >= self.index || cluster.has_recovered(), "a watch goes back to {index}");
-            self.index = index;
-            match (event, &mut self.holders) {
-                (WatchEvent::Holders(all), None) => self.holders = Some(all.into_iter().collect()),
-                (WatchEvent::Attached(item, id), Some(holders)) => drop(holders.insert(item, id)),
-                (WatchEvent::Detached(item), Some(holders)) => drop(holders.remove(&item)),
-                (WatchEvent::Lagged, Some(_)) => {
-                    case.reach("lagged", true);
-                    self.holders = None;
-                    continue;
-                }
-                (event, _) => panic!("a watch gets {event:?} out of order"),
-            }
-            let is_shown = |state| self.holders == Some(under(&self.prefix, state));
-            assert!(cluster.states_at(index).any(is_shown), "a watch has {:?}", self.holders);
-        }
-    }
-}
-
-fn under(prefix: &Item, holders: &Holders) -> Holders {
-    let watched = holders.iter().filter(|(item, _)| item.key().starts_with(prefix.key()));
-    BTreeMap::from_iter(watched.map(|(item, id)| (item.clone(), *id)))
 }

@@ -22,8 +22,10 @@ use crate::knobs;
 use crate::transport::frame::Connection;
 use crate::transport::platform::TokioPlatform;
 
+mod calls;
 mod cluster;
 mod fuzzer;
+mod watches;
 
 const LEASE: LeaseId = LeaseId::new(7).unwrap();
 const RENEW: Request = Request::Renew { id: LEASE };
