@@ -1,18 +1,19 @@
 //! Up to five peers under lost and reordered messages, crashes, membership changes and outside processes. Besides the
 //! rules of the [`World`], no member stops by mistake, and once the faults end every caller gets its answer.
+//! Some seeds run two [`Rivals`] instead.
 
 use lessor::{Command, Item, LeaseId, LogIndex, MemberId};
 use test_support::fuzz::{Case, Fuzzer, Offers, when};
 
+use super::calls::{Call, REMOVED};
+use super::rivals::{self, Rivals};
+use super::words::{describe_job, describe_member, describe_packet, describe_setup};
 use super::world::{FOUNDERS, Packet, Setup, Work, World};
-use crate::codec;
-use crate::group::Flush;
 use crate::limits::LogLimits;
-use crate::peer::Tick;
 use crate::storage::lineage::Lineage;
 
 const FUZZER: Fuzzer = Fuzzer {
-    seeds: 500,
+    seeds: 380,
     steps: 150,
     situations: &[
         "added",
@@ -24,16 +25,27 @@ const FUZZER: Fuzzer = Fuzzer {
         "two leaders",
         "outsider",
         "staging",
+        "registered",
+        "failed job",
+        "superseded",
+        "still serving",
+        "both rivals serve",
+        "a rival waits",
+        "resumed",
     ],
 };
 /// How many election timeouts the group may take to recover, once the faults have ended.
 const RECOVERY_TIMEOUTS: u64 = 60;
-const MAX_MEMBERS: u64 = 5;
+pub(super) const MAX_MEMBERS: u64 = 5;
 const SMALLEST_LOG_BYTES: u64 = 64;
 
 #[test]
 fn fuzzer() {
     FUZZER.run(|case| {
+        lessor::knobs::set(lessor::knobs::draw(crate::knobs::ALL, || case.bits()));
+        if case.one_in(8) {
+            return Rivals::fuzz(case);
+        }
         let mut group = Group::new(case);
         while let Some(step) = case.next(|offers| group.offer(offers)) {
             group.take(case, step);
@@ -45,7 +57,7 @@ fn fuzzer() {
 
 /// What can happen next, mostly at one member.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Step {
+pub(super) enum Step {
     Deliver(u64),
     DeliverAll(u64),
     Reorder(u64),
@@ -53,6 +65,7 @@ enum Step {
     Lose(u64),
     Save(u64),
     RunJob(u64),
+    FailJob(u64),
     Apply(u64),
     Defer(u64),
     Tick(u64),
@@ -69,6 +82,9 @@ enum Step {
     Meet(u64),
     /// A tick passes, and all work finishes, except for one member's saves.
     Settle,
+    /// The next chunk of a snapshot arrives with a flipped bit.
+    Corrupt,
+    Rivals(rivals::Step),
 }
 
 struct Group {
@@ -78,24 +94,8 @@ struct Group {
     calls: Vec<(u64, Call)>,
 }
 
-/// A call that a member has yet to answer.
-#[derive(Clone, Copy, Debug)]
-enum Call {
-    Add(MemberId),
-    Remove {
-        member: MemberId,
-        since: Tick,
-    },
-    /// A backup, with the index and the term at which the log ended.
-    Flush {
-        index: u64,
-        term: u64,
-    },
-}
-
 impl Group {
     fn new(case: &Case<Step>) -> Self {
-        lessor::knobs::set(lessor::knobs::draw(crate::knobs::ALL, || case.bits()));
         let setup = Setup {
             group: 1,
             election_ticks: case.pick(&[3, 4, 6]),
@@ -105,7 +105,7 @@ impl Group {
             requires_all: case.one_in(2),
         };
         let founders = &FOUNDERS[..case.pick(&[1, 2, 3, 3, 3])];
-        case.say(|| format!("{} founders with {setup:?}", founders.len()));
+        case.say(|| format!("{} founders with {}", founders.len(), describe_setup(setup)));
         let mut world = World::bootstrap(setup, founders, case.bits());
         if !case.one_in(4) {
             case.say(|| "member 1 is elected".to_owned());
@@ -119,6 +119,7 @@ impl Group {
     fn offer(&self, offers: &mut Offers<Step>) {
         let world = &self.world;
         offers.optional(12, Step::Settle);
+        offers.optional(when(world.corruptions == 0, 1), Step::Corrupt);
         for (&at, machine) in &world.machines {
             if world.ended.contains_key(&at) {
                 continue;
@@ -137,6 +138,7 @@ impl Group {
             offers.optional(when(has_mail, 3), Step::Duplicate(at));
             offers.optional(when(has_mail, 4), Step::Lose(at));
             offers.optional(when(!machine.engine.is_empty(), 4), Step::Defer(at));
+            offers.optional(when(!machine.jobs.is_empty(), 8), Step::FailJob(at));
             offers.optional(1, Step::Timeout(at));
             offers.optional(when(leads, 8), Step::Confirm(at));
             offers.optional(when(!leads, 1), Step::Campaign(at));
@@ -153,7 +155,6 @@ impl Group {
 
     fn take(&mut self, case: &Case<Step>, step: Step) {
         let world = &mut self.world;
-        let stopped = world.ended.len();
         match step {
             Step::Deliver(at) | Step::DeliverAll(at) | Step::Reorder(at) | Step::Duplicate(at) => {
                 let count = if step == Step::DeliverAll(at) { mail(world, at).len() } else { 1 };
@@ -161,7 +162,7 @@ impl Group {
             }
             Step::Lose(at) => {
                 let packet = world.network.remove(case.pick(&mail(world, at))).unwrap();
-                case.say(|| format!("lost: {}", describe(&packet)));
+                case.say(|| format!("lost: {}", describe_packet(&packet)));
                 if case.one_in(2) && !world.ended.contains_key(&packet.from) {
                     world.with(packet.from, |it| it.peer.handle_unreachable(MemberId(at)));
                 }
@@ -175,8 +176,17 @@ impl Group {
                 machine.peer.handle_saved();
             }),
             Step::RunJob(at) => {
-                case.say(|| format!("member {at} finishes a job of a snapshot"));
+                case.say(|| format!("member {at} finishes {}", describe_job(&world.machines[&at])));
                 world.run_job(at);
+            }
+            Step::FailJob(at) => {
+                case.say(|| format!("member {at} fails at {}", describe_job(&world.machines[&at])));
+                case.reach("failed job", true);
+                world.fail_job(at);
+            }
+            Step::Corrupt => {
+                case.say(|| "a bit will flip in a chunk of a snapshot".to_owned());
+                world.corruptions = 1;
             }
             Step::Apply(at) => {
                 world.apply(at, case.pick(&[1, 2, 100]));
@@ -192,8 +202,10 @@ impl Group {
             }),
             Step::Tick(at) | Step::Timeout(at) => {
                 let ticks = if step == Step::Tick(at) { 1 } else { 2 * world.setup.election_ticks };
-                case.say(|| format!("member {at} gets {ticks} ticks"));
-                (0..ticks).for_each(|_| world.tick(at));
+                let is_sending = case.one_in(8);
+                let transport = if is_sending { ", while its transport is busy" } else { "" };
+                case.say(|| format!("member {at} gets {ticks} ticks{transport}"));
+                (0..ticks).for_each(|_| world.with(at, |it| it.peer.handle_tick(&|_| is_sending)));
             }
             Step::Propose(at) => {
                 for _ in 0..case.pick(&[1, 1, 3]) {
@@ -218,30 +230,17 @@ impl Group {
                 case.say(|| format!("member {at} resigns"));
                 world.with(at, |machine| machine.peer.resign(case.pick(&[0, 10])));
             }
-            Step::Add(at) => {
-                let member = (1 + world.machines.len() as u64).min(MAX_MEMBERS);
-                case.say(|| format!("member {at} is asked to add member {member}"));
-                if !world.machines.contains_key(&member) {
-                    world.start(member, Vec::new());
-                }
-                self.calls.push((at, Call::Add(MemberId(member))));
-            }
-            Step::Remove(at) => {
-                let member = MemberId(1 + case.below(world.machines.len() as u64));
-                case.say(|| format!("member {at} is asked to remove member {member}"));
-                self.calls.push((at, Call::Remove { member, since: world.machine(at).peer.now() }));
-            }
-            Step::Backup(at) => {
-                case.say(|| format!("member {at} is asked for a backup"));
-                let peer = &world.machines[&at].peer;
-                let term = peer.node.raft.raft_log.last_term();
-                self.calls.push((at, Call::Flush { index: peer.last_index(), term }));
+            Step::Add(at) | Step::Remove(at) | Step::Backup(at) => {
+                let call = Call::draw(case, world, at, step);
+                case.say(|| format!("member {at} is asked {call}"));
+                self.calls.push((at, call));
             }
             Step::Crash(at) => {
                 let machine = world.machine(at);
                 let is_written = machine.saving.is_some() && case.one_in(2);
                 case.say(|| {
-                    format!("member {at} crashes; its last batch is written: {is_written}")
+                    let fate = if is_written { "written" } else { "lost" };
+                    format!("member {at} crashes and restarts; any batch in flight is {fate}")
                 });
                 case.reach("crash within a snapshot", machine.peer.is_restoring());
                 case.reach("crash within a change", machine.peer.node.raft.has_pending_conf());
@@ -253,13 +252,24 @@ impl Group {
             Step::Isolate(at) => {
                 let fault = if case.one_in(3) { &mut world.blocked } else { &mut world.cut_off };
                 *fault = fault.is_none().then_some(at);
-                case.say(|| format!("cut off: {:?}; deaf: {:?}", world.cut_off, world.blocked));
+                let name =
+                    |it: Option<u64>| it.map_or("no member".into(), |at| format!("member {at}"));
+                case.say(|| {
+                    format!(
+                        "{} is cut off, and {} only sends",
+                        name(world.cut_off),
+                        name(world.blocked)
+                    )
+                });
             }
+            Step::Rivals(_) => unreachable!("only rivals offer it"),
             Step::Meet(at) => self.meet(case, at),
             Step::Settle => {
                 let slow = case.below(2 * MAX_MEMBERS);
                 case.say(|| {
-                    format!("a tick passes; all work finishes, but not the saves of member {slow}")
+                    let but =
+                        world.machines.get(&slow).map(|_| format!(" but member {slow}'s saves"));
+                    format!("a tick passes, and all work finishes{}", but.unwrap_or_default())
                 });
                 world.machines.entry(slow).and_modify(|machine| machine.fsync = u64::MAX);
                 world.run(1);
@@ -267,7 +277,7 @@ impl Group {
             }
         }
         let world = &self.world;
-        assert_eq!(world.ended.len(), stopped, "a member has stopped: {:?}", world.ended);
+        assert_none_has_stopped(world);
         case.reach("two leaders", world.machines.values().filter(|it| it.peer.leads()).count() > 1);
     }
 
@@ -284,7 +294,8 @@ impl Group {
             let mut outside = World::bootstrap(setup, &FOUNDERS, case.bits());
             let has_data = case.one_in(2);
             case.say(|| {
-                format!("outside processes of group {}; with data: {has_data}", setup.group)
+                let data = if has_data { "with" } else { "without" };
+                format!("outside processes of group {} run {data} data", setup.group)
             });
             if has_data && setup.has_addresses && case.one_in(2) {
                 case.say(|| "they were recovered from this group".to_owned());
@@ -325,52 +336,26 @@ impl Group {
             case.reach("outsider", true);
             world.receive(&packet);
         }
-        assert_eq!(outside.end, end, "the outside process has received entries");
-        assert_eq!(world.machines[&at].peer.outbox.stores, stores, "an outsider was believed");
-        assert!(!world.machines[&at].peer.is_waiting(), "an outsider keeps a member from voting");
+        let peer = &world.machines[&at].peer;
+        assert!(
+            outside.end == end,
+            "expected the outsider to stay at {end}, but it takes entries up to {}",
+            outside.end
+        );
+        assert!(
+            peer.outbox.stores == stores,
+            "expected member {at} to refuse the outsider, but it adopts its store IDs"
+        );
+        assert!(
+            !peer.is_waiting(),
+            "expected member {at} to ignore the outsider, but it stops voting"
+        );
     }
 
     fn poll_calls(&mut self, case: &Case<Step>) {
-        for (at, call) in std::mem::take(&mut self.calls) {
-            if !self.world.ended.contains_key(&at) && !self.poll_call(case, at, call) {
-                self.calls.push((at, call));
-            }
-        }
-    }
-
-    /// Returns whether the call is answered.
-    fn poll_call(&mut self, case: &Case<Step>, at: u64, call: Call) -> bool {
         let world = &mut self.world;
-        let mut result = Ok(false);
-        match call {
-            Call::Add(member) => {
-                world.with(at, |machine| result = machine.peer.poll_add(member));
-                case.reach("added", result == Ok(true));
-            }
-            Call::Remove { member, since } => {
-                world.with(at, |machine| result = machine.peer.poll_remove(member, since));
-                // The operator may switch a removed member off.
-                if result == Ok(true) && world.machines[&at].peer.directory.is_removed(member.0) {
-                    case.reach("removed", true);
-                    world.ended.insert(member.0, "it was removed".to_owned());
-                }
-            }
-            Call::Flush { index, term } => {
-                let machine = &world.machines[&at];
-                let flush = machine.peer.poll_flush(index);
-                if matches!(flush, Some(Flush::Done)) {
-                    case.reach("backup", true);
-                    let is_kept = machine.peer.node.raft.raft_log.match_term(index, term);
-                    assert!(!is_kept || machine.stored >= index, "a backup lacks entry {index}");
-                }
-                result = Ok(flush.is_some());
-            }
-        }
-        let is_answered = result != Ok(false);
-        if is_answered {
-            case.say(|| format!("    member {at} answers {call:?} with {result:?}"));
-        }
-        is_answered
+        self.calls
+            .retain(|(at, call)| !world.ended.contains_key(at) && !call.poll(case, world, *at));
     }
 
     /// Ends the faults. The group must answer all calls, commit, confirm a read and catch up.
@@ -392,37 +377,51 @@ impl Group {
                 }
             }
             self.poll_calls(case);
-            let stopped = self.world.ended.len();
             self.world.run(1);
-            assert_eq!(self.world.ended.len(), stopped, "stopped: {:?}", self.world.ended);
+            assert_none_has_stopped(&self.world);
             pending = self.pending(first_round);
             if pending.is_none() {
                 return;
             }
         }
-        for machine in self.world.machines.values() {
-            case.say(|| format!("    {:?}, {:?}", machine.peer.status(), machine.peer.stats()));
+        for member in self.world.machines.keys() {
+            case.say(|| format!("    {}", describe_member(&self.world, *member)));
         }
-        panic!("{}, {RECOVERY_TIMEOUTS} election timeouts after the faults", pending.unwrap());
+        panic!("{RECOVERY_TIMEOUTS} election timeouts after the faults, {}", pending.unwrap());
     }
 
     /// What the group has yet to do.
     fn pending(&self, first_round: u64) -> Option<String> {
         let world = &self.world;
         if let Some((at, call)) = self.calls.first() {
-            return Some(format!("member {at} has not answered {call:?}"));
+            return Some(format!(
+                "expected an answer from member {at}, which was asked {call}, but got none"
+            ));
         }
         let serving = |id| Some((id, world.machines[&id].peer.members().ok()?));
         let Some((leader, members)) = world.running().into_iter().find_map(serving) else {
-            return Some("no member leads".to_owned());
+            return Some("expected a leader, but no member leads".to_owned());
         };
         if world.machines[&leader].confirmed < first_round {
-            return Some(format!("leader {leader} has not confirmed a read"));
+            return Some(format!(
+                "expected leader {leader} to confirm a read, but each round fails"
+            ));
         }
         let is_behind = |it: &&crate::GroupMember| {
             !it.votes || LogIndex(world.machines[&it.member.0].stored) != world.end
         };
-        members.iter().find(is_behind).map(|member| format!("{member:?} has not caught up"))
+        let behind = members.iter().find(is_behind)?;
+        let role = if behind.votes { "voter" } else { "learner" };
+        Some(format!(
+            "expected member {} to be a voter at {}, but it is a {role} at #{}",
+            behind.member, world.end, world.machines[&behind.member.0].stored
+        ))
+    }
+}
+
+fn assert_none_has_stopped(world: &World) {
+    if let Some((member, why)) = world.ended.iter().find(|(_, why)| *why != REMOVED) {
+        panic!("expected member {member} to keep running, but it stops: {why}");
     }
 }
 
@@ -439,7 +438,7 @@ fn deliver(case: &Case<Step>, world: &mut World, at: u64, step: Step) {
         position = *mail.iter().find(|it| world.network[**it].from == from).unwrap();
     }
     let packet = &world.network[position];
-    case.say(|| describe(packet));
+    case.say(|| describe_packet(packet));
     let is_saving = world.machines[&at].saving.is_some();
     let vote = world.machines[&at].peer.node.raft.vote;
     if step == Step::Duplicate(at) {
@@ -448,24 +447,4 @@ fn deliver(case: &Case<Step>, world: &mut World, at: u64, step: Step) {
     }
     world.deliver(position);
     case.reach("vote within a save", is_saving && world.machine(at).peer.node.raft.vote != vote);
-}
-
-fn describe(Packet { from, to, bytes }: &Packet) -> String {
-    let envelope = codec::decode(bytes).unwrap();
-    let content = match (envelope.message, envelope.control) {
-        (Some(it), _) => format!(
-            "{:?} of term {}, index {}, commit {}, {} entries{}",
-            it.msg_type,
-            it.term,
-            it.index,
-            it.commit,
-            it.entries.len(),
-            if it.reject { ", rejected" } else { "" }
-        ),
-        (_, Some(codec::Control::Chunk(chunk))) => format!("a chunk at offset {}", chunk.offset),
-        (_, Some(codec::Control::ChunkAck(ack))) => format!("an ack of offset {}", ack.offset),
-        (_, Some(codec::Control::Gossip { .. })) => "gossip".to_owned(),
-        (None, None) => "a notice".to_owned(),
-    };
-    format!("member {from} to member {to}: {content}")
 }

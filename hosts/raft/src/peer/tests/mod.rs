@@ -6,7 +6,11 @@ use self::world::{FOUNDERS, Setup, World};
 use super::Peer;
 use crate::{GroupError, MemberState};
 
+mod calls;
 mod fuzzer;
+mod rivals;
+mod stakes;
+mod words;
 mod world;
 
 impl World {

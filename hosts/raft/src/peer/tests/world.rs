@@ -1,6 +1,7 @@
 //! A group of peers on a fake network. It checks the log's contract, and that nothing is promised before it is durable.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::io;
 
 use lessor::driver::LogEvent;
 use lessor::testing::LogChecker;
@@ -9,6 +10,7 @@ use raft::eraftpb::MessageType;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
+use super::words::describe_message;
 use crate::Settings;
 use crate::codec::{self, Control};
 use crate::limits::LogLimits;
@@ -16,7 +18,8 @@ use crate::peer::{Founding, Output, Peer};
 use crate::storage::disk::Batch;
 use crate::storage::lineage::Lineage;
 use crate::storage::model::Model;
-use crate::storage::snapshot::{Job, Spools};
+use crate::storage::origin::Origin;
+use crate::storage::snapshot::{Job, JobResult, Spools};
 
 pub(super) const FOUNDERS: [MemberId; 3] = [MemberId(1), MemberId(2), MemberId(3)];
 
@@ -42,15 +45,18 @@ impl Setup {
         requires_all: false,
     };
 
-    fn open(self, settings: &Settings, log: &Model, applied: u64) -> Peer {
+    fn open(self, settings: &Settings, origin: Option<Origin>, log: &Model, applied: u64) -> Peer {
         let mut founding = Founding::default();
         founding.requires_all = self.requires_all;
+        founding.origin = origin;
+        founding.has_unique_index = origin.is_some();
+        founding.lineage.clone_from(&log.lineage);
         founding.stakes.clone_from(&log.stakes);
         let saved = log.load(settings.member);
         let applied = LogIndex(applied);
         let peer =
             Peer::new(settings.clone(), founding, self.limits, Spools::default(), saved, applied);
-        let mut peer = peer.expect("a member can open its own store");
+        let mut peer = peer.expect("expected a member to open its own store, but it fails");
         peer.set_address(self.has_addresses.then(|| format!("m{}:1", settings.member)));
         peer
     }
@@ -90,6 +96,11 @@ pub(super) struct World {
     random: ChaCha8Rng,
     pub(super) machines: BTreeMap<u64, Machine>,
     pub(super) network: VecDeque<Packet>,
+    /// The origin of each founder that was restored.
+    pub(super) origins: BTreeMap<u64, Origin>,
+    /// The members at whose addresses another group runs, and the messages that were sent there.
+    pub(super) foreign: Vec<u64>,
+    pub(super) outbound: Vec<Packet>,
     /// The member that neither sends nor receives.
     pub(super) cut_off: Option<u64>,
     /// The member that sends, but does not receive.
@@ -111,6 +122,9 @@ impl World {
             random: ChaCha8Rng::seed_from_u64(seed),
             machines: BTreeMap::new(),
             network: VecDeque::new(),
+            origins: BTreeMap::new(),
+            foreign: Vec::new(),
+            outbound: Vec::new(),
             cut_off: None,
             blocked: None,
             corruptions: 0,
@@ -148,13 +162,30 @@ impl World {
         self.machines.keys().copied().filter(|id| !self.ended.contains_key(id)).collect()
     }
 
+    /// A running member that serves as the leader.
+    pub(super) fn leader(&self) -> Option<u64> {
+        self.running().into_iter().find(|id| self.machines[id].peer.members().is_ok())
+    }
+
     /// Starts a machine with an empty disk.
     pub(super) fn start(&mut self, member: u64, founders: Vec<MemberId>) {
+        let settings = self.settings(member, founders);
+        self.boot(settings, Model::default(), 0);
+    }
+
+    /// Starts a founder whose store was restored at the index of its lineage.
+    pub(super) fn restore(&mut self, member: u64, founders: Vec<MemberId>, lineage: Lineage) {
+        let index = lineage.founded_at;
+        let origin = Origin { parent: self.setup.group, index, backup: Some(1), is_advanced: true };
+        self.origins.insert(member, origin);
+        let settings = self.settings(member, founders);
+        self.boot(settings, Model { lineage, ..Model::default() }, index);
+    }
+
+    fn settings(&mut self, member: u64, founders: Vec<MemberId>) -> Settings {
         let Setup { group, election_ticks, keep, .. } = self.setup;
         let seed = self.random.next_u64();
-        let settings =
-            Settings { member: MemberId(member), founders, group, election_ticks, keep, seed };
-        self.boot(settings, Model::default(), 0);
+        Settings { member: MemberId(member), founders, group, election_ticks, keep, seed }
     }
 
     /// Crashes a process, and restarts it from its disk.
@@ -169,7 +200,7 @@ impl World {
         let member = settings.member;
         self.checker.start(member, LogIndex(durable));
         let machine = Machine {
-            peer: self.setup.open(&settings, &log, durable),
+            peer: self.setup.open(&settings, self.origins.get(&member.0).copied(), &log, durable),
             settings,
             log,
             saving: None,
@@ -202,7 +233,8 @@ impl World {
             let is_quorum = |voters: &[u64]| 2 * voters.iter().filter(has).count() > voters.len();
             assert!(
                 is_quorum(&voters) || is_quorum(&peer.voters().members.voters),
-                "member {member} commits entry {index} before a quorum has saved it"
+                "expected entry {index} on a quorum of {voters:?} when member {member} commits it, but only {:?} have saved it",
+                Vec::from_iter(voters.iter().filter(has))
             );
         }
     }
@@ -219,7 +251,10 @@ impl World {
             }
             Output::Job(job) => machine.jobs.push_back(*job),
             Output::Save(batch) => {
-                assert!(machine.saving.replace(batch).is_none(), "two saves are in flight");
+                assert!(
+                    machine.saving.replace(batch).is_none(),
+                    "expected one save in flight, but member {member} starts a second"
+                );
             }
             Output::Event(event) => self.handle_event(MemberId(member), event),
             Output::Address(..)
@@ -238,12 +273,23 @@ impl World {
         match event {
             LogEvent::Committed(entries) => {
                 // A log may repeat entries; this one does not.
-                assert_eq!(applied.0, before.0 + entries.len() as u64, "member {member}");
+                assert!(
+                    applied.0 == before.0 + entries.len() as u64,
+                    "expected the entries after {before}, but member {member} delivers {} again",
+                    entries[0].index
+                );
                 machine.engine.extend(entries.iter().map(|entry| Work::Apply(entry.index)));
             }
             LogEvent::Installed(state) => {
-                assert!(applied > before, "member {member} installs an old snapshot");
-                assert_eq!(state, snapshot_at(applied));
+                assert!(
+                    applied > before,
+                    "expected a snapshot after {before}, but member {member} installs one at {}",
+                    state.applied
+                );
+                assert!(
+                    state == snapshot_at(applied),
+                    "expected the snapshot that was taken at {applied}, but member {member} installs other bytes"
+                );
                 machine.engine.push_back(Work::Apply(applied));
             }
             LogEvent::StateWanted => machine.engine.push_back(Work::TakeSnapshot),
@@ -275,6 +321,20 @@ impl World {
         self.with(member, |machine| {
             machine.peer.handle_job(Spools::default().run(machine.jobs.pop_front().unwrap()));
         });
+    }
+
+    /// Fails the next job, as on a full disk.
+    pub(super) fn fail_job(&mut self, member: u64) {
+        let error = io::Error::from(io::ErrorKind::StorageFull);
+        let result = match self.machine(member).jobs.pop_front().unwrap() {
+            Job::Encode(_) => JobResult::Encoded(Err(error)),
+            Job::Read { transfer, offset, .. } => {
+                JobResult::Read { transfer, offset, data: Err(error) }
+            }
+            Job::Append { transfer, .. } => JobResult::Appended { transfer, len: Err(error) },
+            Job::Decode { transfer, .. } => JobResult::Decoded { transfer, state: Err(error) },
+        };
+        self.with(member, |machine| machine.peer.handle_job(result));
     }
 
     /// Lets a member's engine do up to `count` pieces of its work.
@@ -325,8 +385,14 @@ impl World {
             self.corruptions -= 1;
             *bytes.last_mut().unwrap() ^= 1;
         }
-        if ![from, to].into_iter().any(|it| self.cut_off == Some(it)) && self.blocked != Some(to) {
-            self.receive(&Packet { from, to, bytes });
+        if [from, to].into_iter().any(|it| self.cut_off == Some(it)) || self.blocked == Some(to) {
+            return;
+        }
+        let packet = Packet { from, to, bytes };
+        if self.foreign.contains(&to) {
+            self.outbound.push(packet);
+        } else {
+            self.receive(&packet);
         }
     }
 
@@ -371,7 +437,9 @@ impl World {
                 return;
             }
         }
-        panic!("the members exchange messages for ever, without a tick");
+        panic!(
+            "expected the members to fall idle between ticks, but they exchange messages for ever"
+        );
     }
 }
 
@@ -402,7 +470,14 @@ fn assert_is_durable(bytes: &[u8], log: &Model) {
         return;
     };
     let term = log.hard_state.term;
-    assert!(term > message.term || term == message.term && is_saved, "unsaved: {message:?}");
+    assert!(
+        term > message.term || term == message.term && is_saved,
+        "expected member {} to save before it sends {}, but its disk has term {term}, vote {} and entries up to {}",
+        message.from,
+        describe_message(&message),
+        log.hard_state.vote,
+        log.last()
+    );
 }
 
 fn snapshot_at(applied: LogIndex) -> StateAt {

@@ -1,0 +1,449 @@
+//! A cluster, and a rival that was recovered from it at the address of member 1, under writes, restarts and partitions.
+//!
+//! The rules are those under "Who meets whom" in docs/internals/raft.md. A member stops only if its cluster has no
+//! stake or the lower one, and only after it has yielded for a while. No cluster starts to serve beside a rival that it
+//! reaches. In the end one cluster serves, or both if stopping either would lose writes.
+
+use std::collections::BTreeMap;
+
+use lessor::{Command, LeaseId, MemberId, Ttl};
+use test_support::fuzz::{Case, Offers, when};
+
+use super::fuzzer;
+use super::stakes::{OldStake, describe_stake};
+use super::words::describe_member;
+use super::world::{Setup, World};
+use crate::RaftError;
+use crate::storage::lineage::Lineage;
+use crate::storage::stakes::{Stake, Stakes};
+
+/// The member that is recovered, and the ID of the new cluster's second member.
+const RECOVERED: u64 = 1;
+const PARTNER: u64 = 9;
+const RECOVERY_INDEX: u64 = 1_000;
+const MAX_STEPS: u64 = 16;
+/// How long a member yields before it stops, in election timeouts.
+const YIELD_TIMEOUTS: u64 = 3;
+/// How many election timeouts the rivals may take to decide, and for how many the decision must then stand.
+const DECISION_TIMEOUTS: u64 = 40;
+const STABLE_TIMEOUTS: u64 = 5;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Step {
+    Wait,
+    /// The link between the clusters is cut, or comes back.
+    Link,
+    Write(Age),
+    /// All members of a cluster restart at once.
+    Outage(Age),
+    Resume(Age),
+    /// One old member restarts.
+    Restart,
+    /// One old member is cut off from everything, or comes back.
+    Isolate,
+    /// The new cluster adds a member.
+    Grow,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Age {
+    Old,
+    New,
+}
+
+pub(super) struct Rivals {
+    old: Cluster,
+    new: Cluster,
+    old_stake: OldStake,
+    new_stake: Stake,
+    /// The election timeout, and the time, in ticks.
+    timeout: u64,
+    now: u64,
+    is_linked: bool,
+    /// Since when all old members have run and reached each other, with the same stake.
+    calm_since: u64,
+    /// Since when the calm old cluster has reached a rival with a stake.
+    met_since: u64,
+}
+
+struct Cluster {
+    name: &'static str,
+    world: World,
+    /// The members that have stopped because of the rival.
+    barred: Vec<u64>,
+    /// When each member first heard the rival, since its start.
+    heard_at: BTreeMap<u64, u64>,
+    serves: bool,
+    /// Whether the rival has served and been reachable ever since all members of this cluster started together.
+    must_wait: bool,
+}
+
+impl Rivals {
+    pub(super) fn fuzz(case: &mut Case<fuzzer::Step>) {
+        let mut rivals = Self::new(case);
+        for _ in 0..MAX_STEPS {
+            let Some(fuzzer::Step::Rivals(step)) = case.next(|offers| rivals.offer(offers)) else {
+                break;
+            };
+            rivals.take(case, step);
+            rivals.observe(case);
+        }
+        rivals.finish(case);
+    }
+
+    fn new(case: &Case<fuzzer::Step>) -> Self {
+        let setup =
+            Setup { election_ticks: case.pick(&[3, 4]), has_addresses: true, ..Setup::SMALL };
+        let timeout = setup.election_ticks.into();
+        let size = case.pick(&[3, 3, 3, 5]);
+        case.say(|| {
+            format!("an old cluster of {size} members serves; a timeout is {timeout} ticks")
+        });
+        let mut old =
+            World::bootstrap(setup, &Vec::from_iter((1..=size).map(MemberId)), case.bits());
+        old.settle();
+        old.with(case.pick(&[RECOVERED, 2, 2]), |machine| machine.peer.campaign());
+        old.settle();
+        // The leader commits one address in each tick.
+        old.run(size + 2);
+        let lost = old.machines.remove(&RECOVERED).unwrap();
+        old.foreign = vec![RECOVERED];
+        old.run(timeout);
+        old.outbound.clear();
+
+        let mut new = World::bootstrap(setup, &[], case.bits());
+        new.foreign = old.running();
+        let founders = &[RECOVERED, PARTNER][..case.pick(&[1, 1, 1, 2])];
+        case.say(|| {
+            format!(
+                "member {RECOVERED} is lost; members {founders:?} are restored as a new cluster"
+            )
+        });
+        for &founder in founders {
+            let mut lineage = Lineage::recovered_from(&lost.peer.outbox.stores);
+            lineage.founded_at = RECOVERY_INDEX + 10 * case.below(2) + founder;
+            new.restore(founder, founders.iter().copied().map(MemberId).collect(), lineage);
+        }
+        let mut rivals = Self {
+            old: Cluster::new("old", old),
+            new: Cluster::new("new", new),
+            old_stake: OldStake::default(),
+            new_stake: Stake::Nothing,
+            timeout,
+            now: 0,
+            is_linked: true,
+            calm_since: 0,
+            met_since: 0,
+        };
+        rivals.new.must_wait = true;
+        if !case.one_in(3) {
+            rivals.take(case, Step::Link);
+        }
+        rivals.observe(case);
+        rivals
+    }
+
+    fn offer(&self, offers: &mut Offers<fuzzer::Step>) {
+        let mut add = |weight, step| offers.add(weight, fuzzer::Step::Rivals(step));
+        add(20, Step::Wait);
+        add(4, Step::Link);
+        for (age, cluster) in [(Age::Old, &self.old), (Age::New, &self.new)] {
+            add(when(cluster.serves, 6), Step::Write(age));
+            add(3, Step::Outage(age));
+            add(when(!cluster.barred.is_empty(), 4), Step::Resume(age));
+        }
+        // Before the first outage, faults that overlap could add up to one, and the stake would be uncertain.
+        let takes_faults = self.old_stake.has_had_outage() && !self.old.world.running().is_empty();
+        add(when(takes_faults || self.is_calm() && self.old.is_led(), 3), Step::Restart);
+        add(when(takes_faults, 2), Step::Isolate);
+        add(when(self.new.serves && self.new.world.machines.len() == 1, 2), Step::Grow);
+    }
+
+    fn take(&mut self, case: &Case<fuzzer::Step>, step: Step) {
+        match step {
+            Step::Wait => {
+                let ticks = case.pick(&[1, self.timeout, 2 * self.timeout, 4 * self.timeout]);
+                case.say(|| format!("{ticks} ticks pass"));
+                (0..ticks).for_each(|_| self.tick(case));
+            }
+            Step::Link => {
+                self.is_linked ^= true;
+                let state = if self.is_linked { "comes back" } else { "is cut" };
+                case.say(|| format!("the link between the clusters {state}"));
+            }
+            Step::Write(age) => self.write(case, age),
+            Step::Outage(age) => {
+                let cluster = self.cluster(age);
+                case.say(|| format!("all {} members restart at once", cluster.name));
+                cluster.world.running().into_iter().for_each(|member| cluster.restart(member));
+                cluster.must_wait = true;
+                self.met_since = self.now;
+                if age == Age::Old {
+                    self.old_stake.handle_outage();
+                    self.calm_since = self.now;
+                }
+            }
+            Step::Resume(age) => {
+                self.cluster(age).resume(case);
+                match age {
+                    Age::Old => drop(self.old_stake.record(Stake::Chosen)),
+                    Age::New => self.new_stake = Stake::Writes,
+                }
+            }
+            Step::Restart => {
+                let member = case.pick(&self.old.world.running());
+                case.say(|| format!("old member {member} restarts"));
+                self.old.restart(member);
+                self.calm_since = self.now;
+            }
+            Step::Isolate => {
+                let world = &mut self.old.world;
+                world.cut_off = world.cut_off.xor(Some(case.pick(&world.running())));
+                case.say(|| match world.cut_off {
+                    Some(member) => format!("old member {member} is cut off"),
+                    None => "no old member is cut off".to_owned(),
+                });
+            }
+            Step::Grow => {
+                case.say(|| format!("the new cluster adds member {PARTNER}"));
+                self.new.world.start(PARTNER, Vec::new());
+                self.new
+                    .world
+                    .with(RECOVERED, |it| assert!(it.peer.poll_add(MemberId(PARTNER)).is_ok()));
+            }
+        }
+    }
+
+    fn cluster(&mut self, age: Age) -> &mut Cluster {
+        match age {
+            Age::Old => &mut self.old,
+            Age::New => &mut self.new,
+        }
+    }
+
+    fn write(&mut self, case: &Case<fuzzer::Step>, age: Age) {
+        let Cluster { name, world, .. } = self.cluster(age);
+        let id = LeaseId::new(1).unwrap();
+        let is_upkeep = case.one_in(4);
+        let command = if is_upkeep {
+            Command::Revoke { id }
+        } else {
+            Command::Grant { id, ttl: Ttl::from_secs(9) }
+        };
+        let leader = world.leader().unwrap();
+        case.say(|| format!("{name} member {leader} proposes `{command}`"));
+        world.propose_command(leader, command);
+        match age {
+            _ if is_upkeep => {}
+            Age::New => self.new_stake = self.new_stake.max(Stake::Writes),
+            Age::Old => {
+                if self.old_stake.handle_write() {
+                    self.calm_since = self.now;
+                }
+            }
+        }
+    }
+
+    fn tick(&mut self, case: &Case<fuzzer::Step>) {
+        self.now += 1;
+        self.old.world.run(1);
+        self.new.world.run(1);
+        self.observe(case);
+    }
+
+    /// Finishes all work, carries the old members' messages over the link and the replies back, and checks the rules.
+    fn observe(&mut self, case: &Case<fuzzer::Step>) {
+        let is_linked = self.is_linked;
+        self.old.world.settle();
+        self.new.world.settle();
+        self.update_stakes();
+        self.new.receive(self.now, &mut self.old.world, is_linked);
+        self.old.receive(self.now, &mut self.new.world, is_linked);
+        self.check_stops(case, Age::Old);
+        self.check_stops(case, Age::New);
+        self.old.update(case, self.now);
+        self.new.update(case, self.now);
+        self.old.check_waiting(&self.new, is_linked);
+        self.new.check_waiting(&self.old, is_linked);
+    }
+
+    fn update_stakes(&mut self) {
+        let log = &self.new.world.machines[&RECOVERED].log;
+        // Restored founders become one cluster with their first entry.
+        if log.voters.all().count() > 1 && log.last() > self.new.world.origins[&RECOVERED].index {
+            self.new_stake = Stake::Chosen;
+        }
+        if self.old.world.cut_off.is_some() || !self.old.barred.is_empty() {
+            self.calm_since = self.now;
+        }
+        if self.is_calm() {
+            self.old_stake.handle_gossip();
+        }
+        if self.is_linked && self.new_stake > Stake::Nothing {
+            self.old_stake
+                .handle_meeting(self.now - self.met_since.max(self.calm_since) > self.timeout);
+        } else {
+            self.met_since = self.now;
+        }
+    }
+
+    fn is_calm(&self) -> bool {
+        self.now - self.calm_since >= self.timeout
+    }
+
+    fn check_stops(&mut self, case: &Case<fuzzer::Step>, age: Age) {
+        let least = self.old_stake.least();
+        let (cluster, may_stop, error): (_, _, fn(_) -> _) = match age {
+            Age::Old => (
+                &self.old,
+                least == Stake::Nothing || least < self.new_stake,
+                RaftError::Superseded,
+            ),
+            Age::New => (&self.new, self.new_stake == Stake::Nothing, RaftError::StillServing),
+        };
+        let Cluster { name, world, barred, heard_at, .. } = cluster;
+        for (member, why) in world.ended.iter().filter(|(member, _)| !barred.contains(member)) {
+            let cause = why.split(';').next().unwrap();
+            case.say(|| format!("    at tick {}, {name} member {member} stops", self.now));
+            case.reach(if age == Age::Old { "superseded" } else { "still serving" }, true);
+            assert!(
+                may_stop,
+                "{}, expected {name} member {member} to keep running, but it stops: {cause}",
+                self.stakes()
+            );
+            let errors = Vec::from_iter(world.foreign.iter().map(|id| error(MemberId(*id))));
+            assert!(
+                errors.iter().any(|error| error.to_string() == *why),
+                "expected {name} member {member} to stop only with {:?}, but it says: {cause}",
+                errors[0]
+            );
+            let yielded = self.now - heard_at[member];
+            let needed = YIELD_TIMEOUTS * self.timeout;
+            assert!(
+                yielded >= needed,
+                "expected {name} member {member} to yield for {needed} ticks, but it stops after {yielded}"
+            );
+        }
+        let cluster = self.cluster(age);
+        cluster.barred = cluster.world.ended.keys().copied().collect();
+    }
+
+    fn finish(&mut self, case: &Case<fuzzer::Step>) {
+        case.say(|| "the faults end, and the clusters reach each other".to_owned());
+        self.old.world.cut_off = None;
+        self.is_linked = true;
+        let deadline = self.now + DECISION_TIMEOUTS * self.timeout;
+        let mut decided_at = self.now;
+        while self.now - decided_at < STABLE_TIMEOUTS * self.timeout {
+            self.tick(case);
+            let Some(pending) = self.pending() else { continue };
+            decided_at = self.now;
+            if self.now > deadline {
+                for Cluster { name, world, .. } in [&self.old, &self.new] {
+                    for member in world.machines.keys() {
+                        case.say(|| format!("    {name} {}", describe_member(world, *member)));
+                    }
+                }
+                panic!("{}, {pending} after {DECISION_TIMEOUTS} election timeouts", self.stakes());
+            }
+        }
+        case.reach("both rivals serve", self.old.serves && self.new.serves);
+        case.reach("a rival waits", !self.old.serves && self.old.barred.is_empty());
+    }
+
+    /// What the rivals have yet to do.
+    fn pending(&self) -> Option<&'static str> {
+        let Self { old, new, old_stake, new_stake, .. } = self;
+        let most = old_stake.most();
+        let is_superseded = most < *new_stake || most == Stake::Nothing && new.serves;
+        if !old_stake.has_had_outage() && !old.serves {
+            Some("expected the old cluster to go on serving, but it has no leader")
+        } else if old.serves && *new_stake == Stake::Nothing && new.barred.is_empty() {
+            Some(
+                "expected the recovered member to stop beside the serving old cluster, but it runs",
+            )
+        } else if is_superseded && !old.world.running().is_empty() {
+            Some("expected all old members to stop, but some run")
+        } else if !old.serves && !new.serves {
+            Some("expected one cluster to serve, but neither has a leader")
+        } else {
+            None
+        }
+    }
+
+    fn stakes(&self) -> String {
+        let mut old =
+            vec![describe_stake(self.old_stake.least()), describe_stake(self.old_stake.most())];
+        old.dedup();
+        format!(
+            "with the stakes `{}` (old) and `{}` (new)",
+            old.join("` to `"),
+            describe_stake(self.new_stake)
+        )
+    }
+}
+
+impl Cluster {
+    fn new(name: &'static str, world: World) -> Self {
+        let serves = world.leader().is_some();
+        Self {
+            name,
+            world,
+            barred: Vec::new(),
+            heard_at: BTreeMap::new(),
+            serves,
+            must_wait: false,
+        }
+    }
+
+    /// Whether every member knows a leader.
+    fn is_led(&self) -> bool {
+        self.serves && self.world.machines.values().all(|it| it.peer.status().leader.is_some())
+    }
+
+    fn restart(&mut self, member: u64) {
+        // A process has no memory of the rival, so it may vote for a running peer before it hears the rival again.
+        self.must_wait = false;
+        self.heard_at.remove(&member);
+        self.world.restart(member);
+    }
+
+    /// Does to each barred store what [`resume`](crate::resume) does, and starts its member.
+    fn resume(&mut self, case: &Case<fuzzer::Step>) {
+        case.reach("resumed", true);
+        for member in std::mem::take(&mut self.barred) {
+            case.say(|| format!("the operator resumes {} member {member}", self.name));
+            let log = &mut self.world.machine(member).log;
+            let stores = log.stores.as_mut().unwrap();
+            stores.outdate_copies(member);
+            let others = stores.by_member.keys().copied().filter(|other| *other != member);
+            log.stakes = Some(Stakes::resumed(stores.by_member[&member], others));
+            self.restart(member);
+        }
+    }
+
+    fn receive(&mut self, now: u64, rival: &mut World, is_linked: bool) {
+        for packet in rival.outbound.drain(..).filter(|_| is_linked) {
+            self.heard_at.entry(packet.to).or_insert(now);
+            self.world.receive(&packet);
+        }
+        self.world.settle();
+    }
+
+    fn update(&mut self, case: &Case<fuzzer::Step>, now: u64) {
+        let serves = self.world.leader().is_some();
+        if std::mem::replace(&mut self.serves, serves) != serves {
+            let verb = if serves { "elects a" } else { "loses its" };
+            case.say(|| format!("    at tick {now}, the {} cluster {verb} leader", self.name));
+        }
+    }
+
+    fn check_waiting(&mut self, rival: &Self, is_linked: bool) {
+        self.must_wait &= is_linked && rival.serves && rival.world.cut_off.is_none();
+        assert!(
+            !(self.must_wait && self.serves),
+            "expected the {} cluster to wait, because it has started beside a serving rival, but it elects a leader",
+            self.name
+        );
+    }
+}
