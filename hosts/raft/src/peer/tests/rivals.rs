@@ -402,7 +402,7 @@ impl Cluster {
     }
 
     fn restart(&mut self, member: u64) {
-        // A process has no memory of the rival, so it may vote for a running peer before it hears the rival again.
+        // A process has no memory of the rival, so it may vote for a running peer before it meets the rival again.
         self.must_wait = false;
         self.heard_at.remove(&member);
         self.world.restart(member);
