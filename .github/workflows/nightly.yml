@@ -183,7 +183,7 @@ jobs:
       - run: just upgrade 5fea8c3
       - run: just upgrade 3c44aca
       - run: just upgrade a143d00
-      - run: LESSOR_SIM_SEEDS=10000000 cargo test --release --package lessor-raft --lib -- fuzz --skip fuzzer::
+      - run: LESSOR_SIM_SEEDS=10000000 cargo test --release --package lessor-raft --lib -- fuzz --skip fuzzer
 
   # Fuzzes the parsers of stored data and of scenarios, then checks that the targets detect their canaries.
   fuzz-targets:
