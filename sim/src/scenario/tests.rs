@@ -106,14 +106,14 @@ fn every_feature_round_trips() {
 
 #[test]
 fn write_omits_defaults() {
-    let text = "# Told\n#\n# in lines.\nschema = 5\nduration = \"1.5s\"\n\n\
+    let text = "# Told\n#\n# in lines.\nschema = 6\nduration = \"1.5s\"\n\n\
         [deployment]\ncustom_storage = true\n\n\
         [[step]]\nat = \"250ms\"\ngrant = { lease = 7, ttl = \"2h\" }\n\n\
         [[step]]\nat = \"1s\"\ncrash = { member = 1 }\n\n\
         [[expect]]\nat = \"1s\"\nprimary = \"none\"\n";
     assert_eq!(scenario(text).to_toml(), text);
     let defaults = text
-        .replace("schema = 5\n", "schema = 5\nseed = 0\nmembers = 1\n")
+        .replace("schema = 6\n", "schema = 6\nseed = 0\nmembers = 1\n")
         .replace(
             "\n\n[[expect]]",
             "\n\n[log]\ncommit_delay = \"2ms\"\n[config]\nqueue = 4096\n[[expect]]",
@@ -136,7 +136,7 @@ fn story_keeps_empty_lines() {
 fn syntax_error_messages() {
     let operations = super::operation::Activity::NAMES.concat().join(", ");
     let unknown_action = format!(
-        "x.toml:6: unknown action `explode` in step; allowed: at, and one of grant, grant-once, revoke, renew, attach, detach, claim, lookup, time-to-live, items, leases, lease-of, promote, demote, host, elect, crash, kill, restart, stop, pause, isolate, partition, block, delay, noise, depose, heal, lose, repeat, slow-disk, full-disk, fail-sync, rot, replace-disk, copy-disk, jump, drift, subscribe, hold-store, refuse-deletion, abort, put-back, restore, open-again, lose-requests, lose-answers, create-at-once, starve, join, leave, fail-log, {operations}, inject"
+        "x.toml:6: unknown action `explode` in step; allowed: at, as, and one of grant, grant-once, revoke, renew, attach, detach, claim, lookup, time-to-live, items, leases, lease-of, promote, demote, host, elect, crash, kill, restart, stop, pause, isolate, partition, block, delay, noise, depose, heal, lose, repeat, slow-disk, full-disk, fail-sync, rot, replace-disk, copy-disk, jump, drift, subscribe, hold-store, refuse-deletion, abort, put-back, restore, open-again, lose-requests, lose-answers, create-at-once, starve, join, leave, fail-log, {operations}, inject"
     );
     let cases = [
         (
@@ -187,11 +187,11 @@ fn syntax_error_messages() {
         ),
         (
             error("[[expect]]\nat = \"1s\"\nprimary = \"nobody\""),
-            "x.toml:6: `primary` in expect is the string \"nobody\", but must be a whole number or \"none\"",
+            "x.toml:4: there is no member \"nobody\"; use a number, \"leader\", \"primary\", \"follower\", \"any\", or a name that an earlier step gives with `as`",
         ),
         (
             error("colour = 1"),
-            "x.toml:4: unknown field `colour`; allowed: schema, seed, may_miss, twins, commits_twice, forwards, members, duration, store, host, deployment, config, log, disk, network, clocks, clock, member, ending, step, herd, expect",
+            "x.toml:4: unknown field `colour`; allowed: schema, seed, may_miss, twins, commits_twice, forwards, members, duration, times_from, store, host, deployment, config, log, disk, network, clocks, clock, member, ending, step, herd, expect",
         ),
         (error("members = 3"), "x.toml:4: this key or table is defined twice; keep one of them"),
         (
@@ -395,10 +395,10 @@ fn invalid_expectations() {
 fn invalid_header() {
     let cases = [
         (
-            "schema = 6\nnew_field = 1",
-            "x.toml:1: the scenario has schema 6, but this version replays schemas 1 to 5; use the lessor-sim that it was written for",
+            "schema = 7\nnew_field = 1",
+            "x.toml:1: the scenario has schema 7, but this version replays schemas 1 to 6; use the lessor-sim that it was written for",
         ),
-        ("duration = \"1s\"", "x.toml:1: `schema` is missing; add it, for example schema = 1"),
+        ("duration = \"1s\"", "x.toml:1: `schema` is missing; add it, for example schema = 6"),
         ("schema = 1", "x.toml:1: `duration` is missing; add it, for example duration = \"60s\""),
         (
             "schema = 1\nmembers = 8\nduration = \"1s\"",
@@ -416,8 +416,8 @@ fn invalid_header() {
     for (text, expected) in cases {
         assert_eq!(refusal(text), expected);
     }
-    let other = Scenario::parse("x.toml", "schema = 6");
-    assert!(matches!(other, Err(ScenarioError::OtherSchema { found: 6, line: 1, .. })));
+    let other = Scenario::parse("x.toml", "schema = 7");
+    assert!(matches!(other, Err(ScenarioError::OtherSchema { found: 7, line: 1, .. })));
     let wrong = Scenario::parse("x.toml", "schema = ");
     assert!(matches!(wrong, Err(ScenarioError::Invalid { line: 1, .. })));
 }

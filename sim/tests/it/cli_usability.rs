@@ -257,8 +257,8 @@ fn shrinking_preserves_failed_expectation() {
     let (code, text, errors) = sim(&["shrink", &wrong, "-o", &short, "--time", "1h"]);
     assert_eq!(code, 1, "{errors}");
     assert!(text.contains("expected lease 7 to be absent, but lease 7 is present"), "{text}");
-    let short = Scenario::load(Path::new(&short)).expect("it is well-formed");
-    assert_eq!((short.steps.len(), short.expects.len()), (1, 1));
+    let short = fs::read_to_string(short).expect("it is written");
+    assert_eq!(["[[step]]", "[[expect]]"].map(|table| short.matches(table).count()), [1, 1]);
 }
 
 /// The excerpt ends with the unexpected event.

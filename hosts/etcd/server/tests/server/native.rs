@@ -145,8 +145,8 @@ async fn two_hundred_runtimes_share_a_mutex() {
 
     let ledger = Arc::<Ledger>::default();
     let mut clients = Vec::new();
-    // Each client has a runtime and connections of its own, and other tests need descriptors too.
-    for _ in 0..200.min(test_support::machine::raise_open_files() / 16) {
+    // The descriptors limit both the clients' runtimes and the connections that a server accepts.
+    for _ in 0..200.min(test_support::machine::raise_open_files() / 32) {
         let ledger = ledger.clone();
         let addresses = addresses.clone();
         let contend = async move || {
