@@ -52,7 +52,7 @@ impl Broken {
 /// A violated property, with the time, member and lease.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Violation {
-    /// For a [`Checker`](super::Checker), a placeholder: `SPEC` for safety, `L12` for liveness.
+    /// For a [`Checker`](crate::judge::Checker), a placeholder: `SPEC` for safety, `L12` for liveness.
     /// [`id`](Self::id) and [`title`](Self::title) give the actual property.
     pub property: Property,
     /// What was expected and what happened.
