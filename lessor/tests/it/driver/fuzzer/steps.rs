@@ -127,7 +127,7 @@ pub(super) async fn take(harness: &mut Harness<'_>, action: Action) {
             _ => harness.start(calls::burst),
         },
         Action::Watch => harness.start(watches::watch),
-        // The model of a stream is exact only if no batch is on its way.
+        // The model of a stream is exact only if no batch is in flight.
         Action::Subscribe => {
             harness.check().await;
             world().say("a client subscribes to expired batches");
