@@ -109,7 +109,7 @@ pub struct Config {
     /// group with a persistent log needs no new salt.
     ///
     /// Default `None`: `lessor::open` generates a random one on each start, a driver uses the salt of its store
-    /// (`Stored::id_salt`), and a bare member uses zero.
+    /// (`Stored::id_salt`), and a bare member uses zero. `Replica::open` takes the salt as an argument instead.
     pub id_salt: Option<u64>,
 }
 

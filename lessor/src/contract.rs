@@ -14,7 +14,7 @@ use crate::{Command, Entry, Instant, LogIndex, Member, MemberInput, Proposal, Ro
 /// A violation is an error only if it is certain and would make the member give a wrong response. Any other violation
 /// is a [warning](Self::poll_warning).
 ///
-/// The driver has a built-in `LogContract`. A host with its own event loop calls
+/// `Replica` and the driver have a built-in `LogContract`. A host of a bare `Member` calls
 /// [`handle_proposal`](Self::handle_proposal) for each `Output::Propose`, [`check_input`](Self::check_input) before
 /// each input, and [`handle_member`](Self::handle_member) and [`poll_warning`](Self::poll_warning) after it.
 ///

@@ -44,10 +44,12 @@
 //!   number. Calls carry the time in, and every consequence goes out as an [`Effect`].
 //! - [`Member`] adds what a *replicated* host needs, still without I/O: proposals and their responses, promotion after
 //!   a barrier, confirmed reads, revokes of expired leases.
+//! - `Replica` (feature `std`) is a member for an event loop of your own: it checks the store and the log, and has one
+//!   timer.
 //! - `driver` (feature `tokio`) does the I/O for a member: a `Driver` runs it over a `Runtime`, a `Backend` and a
 //!   `Log`, and a `Handle` sends it requests.
 //! - `concurrency` (feature `tokio`) builds sessions, locks and elections on a `Handle`.
-//! - `backend` (features `tokio` or `redb`) stores leases. `open` (both features) sets up a member, a driver and a
+//! - `backend` (feature `std`) stores leases. `open` (features `redb` and `tokio`) sets up a member, a driver and a
 //!   store in one call.
 //! - [`testing`] has a lessor with a manual clock, and a suite for logs.
 //!
@@ -126,7 +128,7 @@
 //!
 //! No feature is enabled by default. The core alone needs `alloc`, a hash table and a hasher.
 //!
-//! - `std`: shared by the features below.
+//! - `std`: `Replica`, the trait `Backend`, a store in memory, and the suite for stores.
 //! - `serde`: `Serialize` and `Deserialize` for every type that appears in a trace or is sent over the network.
 //! - `recording`: a member's inputs and outputs, as bytes; with `tokio`, a flight recorder that writes them to files.
 //! - `redb`: a backend on the embedded store redb.
@@ -139,7 +141,7 @@
 
 extern crate alloc;
 
-#[cfg(any(feature = "redb", feature = "tokio"))]
+#[cfg(feature = "std")]
 pub mod backend;
 #[cfg(feature = "tokio")]
 pub mod concurrency;
@@ -158,6 +160,8 @@ mod limits;
 mod member;
 #[cfg(feature = "recording")]
 pub mod recording;
+#[cfg(feature = "std")]
+mod replica;
 #[cfg(test)]
 mod test_util;
 pub mod testing;
@@ -172,7 +176,9 @@ pub use self::contract::{ContractViolation, LogContract};
 pub use self::driver::{open, open_observed, open_store};
 pub use self::error::{Error, SnapshotError};
 pub use self::lessor::Lessor;
-pub use self::member::{Member, MemberInput, Output};
+pub use self::member::{LogEvent, Member, MemberInput, Observer, Output};
+#[cfg(feature = "std")]
+pub use self::replica::{Replica, ReplicaError};
 pub use self::types::command::{Checkpoint, Command, HostCommand, Input};
 pub use self::types::digest::Digest;
 pub use self::types::effect::{Effect, ExpiredBatch, RangeDelete, Write};

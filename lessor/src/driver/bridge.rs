@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 
 use tokio::sync::{mpsc, oneshot};
 
-use super::log::{Log, LogError, LogEvent};
-use crate::{Confirmation, Entry, LogIndex, MemberId, Proposal, Role, StateAt, Term};
+use super::log::{Log, LogError};
+use crate::{Confirmation, Entry, LogEvent, LogIndex, MemberId, Proposal, Role, StateAt, Term};
 
 /// Reports what a consensus library does to its [`BridgeLog`]. It is cheap to clone, and no method blocks.
 ///

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::log::LogError;
 use crate::backend::BackendError;
-use crate::{ConfigError, Digest, Error, RequestError, SnapshotError};
+use crate::{ConfigError, Digest, Error, ReplicaError, RequestError, SnapshotError};
 
 /// Why a driver could not start, or has ended.
 #[derive(Debug, thiserror::Error)]
@@ -37,6 +37,17 @@ pub enum DriverError {
     /// locked.
     #[error("the lease engine was aborted, or its task was dropped; reopen it")]
     Aborted,
+}
+
+impl DriverError {
+    pub(super) fn of_replica(error: ReplicaError) -> Self {
+        match error {
+            ReplicaError::Config(error) => Self::Config(error),
+            ReplicaError::State(error) => Self::State(error),
+            ReplicaError::Digest { stored, found } => Self::Digest { stored, found },
+            ReplicaError::Log(violation) => Self::Log(violation.into()),
+        }
+    }
 }
 
 /// Why a call through a [`Handle`](super::Handle) failed.

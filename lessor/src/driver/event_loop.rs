@@ -18,10 +18,9 @@ use super::exit::ExitSender;
 use super::flush::FlushTimer;
 use super::handle::{self, Handle};
 use super::lock_gate::LockGate;
-use super::log::{Log, LogError, LogEvent};
+use super::log::{Log, LogError};
 #[cfg(feature = "metrics")]
 use super::metrics;
-use super::observer::Observer;
 use super::off_thread::OffThread;
 use super::runtime::Runtime;
 use super::snapshot::SnapshotRequest;
@@ -30,11 +29,11 @@ use super::watchers::Watchers;
 use crate::backend::{Backend, BackendError, DeletionRetry, LockCheck, Stored, Undeleted};
 use crate::knobs;
 use crate::{
-    Config, Confirmation, Instant, LeaseId, LogContract, LogIndex, Member, MemberInput, Output,
-    RequestError, Response, StateAt, Ticket, Transaction,
+    Config, Confirmation, Instant, LeaseId, LogEvent, LogIndex, MemberInput, Observer, Output,
+    Replica, RequestError, Response, StateAt, Ticket, Transaction,
 };
 
-/// Runs one [`Member`] on a runtime, a backend and a log.
+/// Runs one [`Replica`] on a runtime, a backend and a log.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -54,15 +53,12 @@ use crate::{
 /// ```
 pub struct Driver<R, B, L> {
     runtime: Arc<R>,
-    config: Config,
     /// `None` while a blocking job owns it.
     backend: Option<OffThread<B>>,
     /// `None` if the store cannot lose its lock.
     lock: Option<LockGate>,
     log: L,
-    contract: LogContract,
-    member: Member,
-    observer: Option<Box<dyn Observer>>,
+    replica: Replica,
     /// The cached time of this loop iteration.
     now: Option<Instant>,
     calls: mpsc::UnboundedReceiver<Call>,
@@ -139,8 +135,8 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
                 return Err(error.into());
             }
         };
-        let (config, member) = match recover(config, stored, &mut log) {
-            Ok(recovered) => recovered,
+        let replica = match recover(config, stored, &mut log) {
+            Ok(replica) => replica,
             Err(error) => {
                 close_store(&runtime, Some(backend), check).await;
                 return Err(error);
@@ -150,14 +146,11 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
         let (handle, ends) = handle::handle(config.queue.get() as usize, &runtime);
         let mut driver = Self {
             runtime,
-            config,
             backend: Some(backend),
             lock: check.map(LockGate::new),
             log,
-            contract: LogContract::new(member.applied()),
-            watchers: Watchers::new(&member),
-            member,
-            observer: None,
+            watchers: Watchers::new(replica.member()),
+            replica,
             now: None,
             calls: ends.calls,
             permits: ends.permits,
@@ -187,9 +180,8 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
 
     /// Shows every input and output of the member to `observer`.
     #[must_use]
-    pub fn observe(mut self, mut observer: impl Observer + 'static) -> Self {
-        observer.opened(self.runtime.now(), &self.config, &self.member);
-        self.observer = Some(Box::new(observer));
+    pub fn observe(mut self, observer: impl Observer + 'static) -> Self {
+        self.replica.observe(self.runtime.now(), observer);
         self
     }
 
@@ -208,7 +200,7 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
         let outcome = self.run_until_ended().await.map_err(Arc::new);
         match &outcome {
             Ok(()) => {
-                info!(target: TARGET, applied = self.member.applied().0, "lease engine stopped");
+                info!(target: TARGET, applied = self.replica.member().applied().0, "lease engine stopped");
             }
             Err(error) => error!(target: TARGET, %error, "lease engine failed"),
         }
@@ -233,7 +225,7 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
     /// Closes the log and the store. That waits for the disk and for a leadership transfer, so an abort cuts it short.
     /// Calls fail in the meantime.
     async fn close(&mut self) {
-        let Self { runtime, backend, lock, log, observer, job, calls, aborted, .. } = self;
+        let Self { runtime, backend, lock, log, replica, job, calls, aborted, .. } = self;
         let closed = async {
             // The store must be closed before it can be reopened, even if a commit outlived the log.
             if let Some(job) = job.take() {
@@ -241,7 +233,7 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
             }
             log.close().await;
             // Flushes a flight recorder.
-            drop(observer.take());
+            drop(replica.observer().take());
             let check = match lock.take() {
                 Some(lock) => lock.finish().await,
                 None => None,
@@ -274,7 +266,7 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
                 return Err(DriverError::Aborted);
             }
             self.do_outputs();
-            self.watchers.start_ready(&self.member);
+            self.watchers.start_ready(self.replica.member());
             let gathers = std::mem::take(&mut self.gathers) && self.is_worth_gathering();
             if gathers && rounds < knobs::ROUNDS_TO_GATHER.get() {
                 rounds += 1;
@@ -287,19 +279,19 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
             self.update_gauges();
             // The last handle may be gone.
             self.stopping |= self.calls.is_closed();
-            self.commits = self.backend.is_some() && self.member.next_commit().is_some();
+            self.commits = self.backend.is_some() && self.replica.next_commit().is_some();
             let works = self.commits || self.job.is_some();
             if self.stopping && self.calls.is_empty() {
-                if self.member.is_stopped() && !works {
+                if self.replica.member().is_stopped() && !works {
                     return Ok(());
                 }
                 // Stop even if a commit is pending: if leases expire all the time, there is always one.
-                if !self.member.is_stopped() && self.member.is_idle() {
+                if !self.replica.member().is_stopped() && self.replica.member().is_idle() {
                     self.input(MemberInput::Stop)?;
                     continue;
                 }
             }
-            if let Some(observer) = &mut self.observer {
+            if let Some(observer) = self.replica.observer() {
                 observer.idle();
             }
             let wake = self.wait().await;
@@ -316,9 +308,11 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
                     while let Ok(call) = self.calls.try_recv() {
                         self.take(call)?;
                     }
-                    self.input(MemberInput::Timeout)?;
+                    let now = self.now();
+                    self.replica.handle_deadline(now);
+                    self.log_warnings();
                     // More work is already due: let this thread's other tasks run first.
-                    if self.member.poll_timeout().is_some_and(|at| at <= self.runtime.now()) {
+                    if self.replica.deadline().is_some_and(|at| at <= self.runtime.now()) {
                         self.yield_to_callers().await;
                     }
                 }
@@ -327,7 +321,6 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
                     self.delete_again |= self.retry.handle_timeout(now);
                     self.snapshot.handle_timeout(now);
                     self.flush.handle_timeout(now);
-                    self.resign_if_abandoned(now);
                 }
                 Wake::Subscribers => self.deliver()?,
                 Wake::Calls(calls) => {
@@ -335,7 +328,7 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
                         self.take(call)?;
                     }
                     // A steady stream of calls must not starve the apply.
-                    if self.member.is_applying() {
+                    if self.replica.member().is_applying() {
                         self.input(MemberInput::GoOn)?;
                     }
                 }
@@ -349,22 +342,15 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
     }
 
     fn handle_log_input(&mut self, input: MemberInput) -> Result<(), DriverError> {
-        self.contract.check_input(&input).map_err(|it| DriverError::Log(it.into()))?;
-        if let Some(error) = self.contract.poll_warning() {
-            error!(target: TARGET, %error, "the log has broken its contract; this member can go on");
-        }
-        let now = self.now();
-        self.input_at(now, input)?;
-        self.contract.handle_member(now, &self.member);
+        self.input(input)?;
+        self.log_warnings();
         Ok(())
     }
 
-    fn resign_if_abandoned(&mut self, now: Instant) {
-        let Some(outcome) = self.contract.poll_resign(now) else { return };
-        if let Err(error) = outcome {
-            error!(target: TARGET, %error, "this member cannot step down; will retry");
+    fn log_warnings(&mut self) {
+        while let Some(error) = self.replica.poll_warning() {
+            error!(target: TARGET, %error, "the log has broken its contract; this member goes on");
         }
-        self.log.resign();
     }
 
     fn handle_job(&mut self, finished: Finished<B>) -> Result<(), DriverError> {
@@ -424,7 +410,7 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
     /// Executes the member's outputs until none is ready.
     fn do_outputs(&mut self) {
         if self.backend.is_some()
-            && let Some(applied) = self.flush.due(self.member.is_stopped())
+            && let Some(applied) = self.flush.due(self.replica.member().is_stopped())
         {
             #[cfg(feature = "metrics")]
             self.metrics.commit_begins(&*self.runtime);
@@ -441,18 +427,12 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
                 read => Ok(Done::Read(read)),
             });
         }
-        while (self.commits && self.backend.is_some()) || self.member.next_commit().is_none() {
-            let Some(output) = self.member.poll_output() else { break };
-            if let Some(observer) = &mut self.observer {
-                observer.output(&output);
-            }
+        while (self.commits && self.backend.is_some()) || self.replica.next_commit().is_none() {
+            let Some(output) = self.replica.take_output() else { break };
             #[cfg(feature = "metrics")]
             self.metrics.output(&output);
             match output {
-                Output::Propose(proposal) => {
-                    self.contract.handle_proposal(&proposal);
-                    self.log.propose(proposal);
-                }
+                Output::Propose(proposal) => self.log.propose(proposal),
                 Output::Confirm(confirmation) => match &mut self.lock {
                     Some(lock) => lock.push(&*self.runtime, confirmation),
                     None => self.log.confirm(confirmation),
@@ -529,7 +509,7 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
 
     /// Waits for the next event. The select is biased, so it uses no random numbers.
     async fn wait(&mut self) -> Wake<B> {
-        let deadline = self.member.poll_timeout();
+        let deadline = self.replica.deadline();
         let timeout = async {
             match deadline {
                 Some(deadline) => self.runtime.sleep_until(deadline).await,
@@ -541,7 +521,6 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
                 self.retry.poll_timeout(),
                 self.snapshot.poll_timeout(),
                 self.flush.poll_timeout(),
-                self.contract.poll_timeout(),
             ];
             match deadlines.into_iter().flatten().min() {
                 Some(deadline) => self.runtime.sleep_until(deadline).await,
@@ -561,8 +540,9 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
                 None => std::future::pending().await,
             }
         };
+        let is_applying = self.replica.member().is_applying();
         let observed = poll_fn(|cx| {
-            if let Some(observer) = &mut self.observer {
+            if let Some(observer) = self.replica.observer() {
                 observer.waits(cx.waker());
             }
             Poll::<Infallible>::Pending
@@ -580,7 +560,7 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
             () = self.subscribers.ready() => Wake::Subscribers,
             _ = self.calls.recv_many(&mut calls, knobs::CALL_BATCH.get()), if !no_more => Wake::Calls(calls),
             // Last, so that pending inputs are served between chunks.
-            () = std::future::ready(()), if self.member.is_applying() => Wake::Apply,
+            () = std::future::ready(()), if is_applying => Wake::Apply,
             never = observed => match never {},
         }
     }
@@ -669,7 +649,7 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
     /// a large commit gains little from more.
     fn is_worth_gathering(&mut self) -> bool {
         let is_small = |commit: &Transaction| commit.changes.len() < knobs::ENOUGH_CHANGES.get();
-        self.backend.is_some() && self.member.next_commit().is_none_or(is_small)
+        self.backend.is_some() && self.replica.next_commit().is_none_or(is_small)
     }
 
     async fn yield_to_callers(&mut self) {
@@ -684,49 +664,33 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
     }
 
     fn input_at(&mut self, now: Instant, input: MemberInput) -> Result<(), DriverError> {
-        if let Some(observer) = &mut self.observer {
-            observer.before(now, &input);
-        }
-        self.member.handle_input(now, input)?;
+        self.replica.handle_input(now, input).map_err(DriverError::of_replica)?;
         #[cfg(feature = "metrics")]
-        self.metrics.applied(&mut self.member);
-        if let Some(observer) = &mut self.observer {
-            observer.after(now, &self.member);
-        }
+        self.metrics.applied(self.replica.stats());
         Ok(())
     }
 
     #[cfg(feature = "metrics")]
     fn update_gauges(&mut self) {
         self.metrics.show(&metrics::Levels {
-            leases: self.member.lessor().len(),
+            leases: self.replica.member().lessor().len(),
             undeleted: self.undeleted.len(),
-            waiting: self.member.renews_waiting(),
+            waiting: self.replica.member().renews_waiting(),
             pending: self.callers.len() + self.calls.len(),
             held: self.subscribers.held_batches(),
-            primary: self.member.is_primary(),
+            primary: self.replica.member().is_primary(),
         });
     }
 }
 
 /// Rebuilds the member from its store, and starts the log there.
-fn recover(
-    config: &Config,
-    stored: Stored,
-    log: &mut impl Log,
-) -> Result<(Config, Member), DriverError> {
-    let digest = stored.digest;
+fn recover(config: &Config, stored: Stored, log: &mut impl Log) -> Result<Replica, DriverError> {
     let id_salt = config.id_salt.unwrap_or(stored.id_salt);
-    let stored = StateAt::from(stored);
-    let config = config.clone().with_id_salt(id_salt);
-    let member = Member::new(&config, &stored)?;
-    let found = member.lessor().digest();
-    if found != digest {
-        return Err(DriverError::Digest { stored: digest, found });
-    }
-    info!(target: TARGET, applied = stored.applied.0, leases = member.lessor().len(), "lease engine opened");
-    log.start(stored.applied).map_err(DriverError::Log)?;
-    Ok((config, member))
+    let replica = Replica::open(config, stored, id_salt).map_err(DriverError::of_replica)?;
+    let member = replica.member();
+    info!(target: TARGET, applied = member.applied().0, leases = member.lessor().len(), "lease engine opened");
+    log.start(member.applied()).map_err(DriverError::Log)?;
+    Ok(replica)
 }
 
 /// Closes the store first, because the check may hold its lock.

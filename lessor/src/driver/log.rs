@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::error::Error;
 use std::future::Future;
 
-use crate::{Confirmation, Entry, LogIndex, MemberInput, Proposal, Role, StateAt, Term};
+use crate::{Confirmation, Entry, LogEvent, LogIndex, Proposal, Role, StateAt, Term};
 
 /// A replicated log, as one member sees it.
 ///
@@ -76,44 +76,6 @@ pub trait Log: Send + 'static {
 
 /// Why a log has ended: one sentence that says what is wrong and what to do.
 pub type LogError = Box<dyn Error + Send + Sync>;
-
-/// An event that a log reports to its member.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum LogEvent {
-    /// Entries were committed. They follow the previous ones in order, without a gap.
-    Committed(Vec<Entry>),
-    /// This member's role changed.
-    Role(Role),
-    /// The response to [`Log::confirm`]: the commit index when a quorum confirmed that this member leads, or `None` if
-    /// it does not lead.
-    Confirmed {
-        /// The ReadIndex request.
-        confirmation: Confirmation,
-        /// The read index.
-        committed: Option<LogIndex>,
-    },
-    /// This member lags too far to catch up from entries, so it receives a snapshot.
-    Installed(StateAt),
-    /// Another member lags too far to catch up from entries. The host gives the log a snapshot of this member's store,
-    /// [`Backend::whole_state`](crate::backend::Backend::whole_state), through [`Log::state`].
-    StateWanted,
-}
-
-impl LogEvent {
-    /// Converts the event to the member's input, or returns `None` if the event is for the host.
-    #[must_use]
-    pub fn into_input(self) -> Option<MemberInput> {
-        Some(match self {
-            Self::Committed(entries) => MemberInput::Committed(entries),
-            Self::Role(role) => MemberInput::Role(role),
-            Self::Confirmed { confirmation, committed } => {
-                MemberInput::Confirmed { confirmation, committed }
-            }
-            Self::Installed(state) => MemberInput::Installed(state),
-            Self::StateWanted => return None,
-        })
-    }
-}
 
 /// A single-member log. It leads from the start, and commits and confirms immediately.
 ///

@@ -6,7 +6,8 @@ use metrics::{
 };
 
 use super::Runtime;
-use crate::{Instant, Member, Output, Response};
+use crate::member::stats::Stats;
+use crate::{Instant, Output, Response};
 
 /// The metrics of one engine. Counters and gauges are summed over the engines of a process; an engine that exits
 /// subtracts its share from the gauges.
@@ -63,8 +64,7 @@ impl Metrics {
     }
 
     /// Counts what the member has applied since this was called last.
-    pub(super) fn applied(&self, member: &mut Member) {
-        let stats = member.stats();
+    pub(super) fn applied(&self, stats: &mut Stats) {
         self.granted.increment(stats.granted.len() as u64);
         self.revoked.increment(stats.revoked);
         for ttl in &stats.granted {

@@ -27,7 +27,6 @@ mod lock_gate;
 mod log;
 #[cfg(feature = "metrics")]
 mod metrics;
-mod observer;
 mod off_thread;
 #[cfg(feature = "redb")]
 mod open;
@@ -58,8 +57,7 @@ pub use self::forward::{Forward, Forwarded};
 pub use self::handle::{Granted, Handle, Replied, WeakHandle};
 pub use self::keep_alive::KeepAlive;
 pub(crate) use self::keep_alive::{Probe, may_succeed_later};
-pub use self::log::{LocalLog, Log, LogError, LogEvent};
-pub use self::observer::Observer;
+pub use self::log::{LocalLog, Log, LogError};
 #[cfg(feature = "redb")]
 pub use self::open::{open, open_observed, open_store};
 pub(crate) use self::platform::Milestone;
@@ -72,3 +70,4 @@ pub use self::watch::Watch;
 pub use self::watchers::WatchEvent;
 pub(crate) use self::watchers::{QUEUES, Scope};
 pub use crate::limits::RequestTooLarge;
+pub use crate::{LogEvent, Observer};

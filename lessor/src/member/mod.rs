@@ -26,6 +26,8 @@ mod apply_queue;
 mod effects;
 mod input;
 mod leadership;
+mod log_event;
+mod observer;
 mod outbox;
 mod output;
 mod proposals;
@@ -35,9 +37,11 @@ mod record;
 mod renewals;
 mod serve;
 #[cfg(feature = "metrics")]
-mod stats;
+pub(crate) mod stats;
 
 pub use self::input::MemberInput;
+pub use self::log_event::LogEvent;
+pub use self::observer::Observer;
 pub use self::output::Output;
 
 /// One member of a group that replicates a lessor through a log.
@@ -47,6 +51,8 @@ pub use self::output::Output;
 /// [`Self::handle_persisted`] when a commit is durable, [`Self::handle_timeout`] at [`Self::poll_timeout`], and
 /// [`Self::resume_apply`] while [`Self::is_applying`]. If a commit fails, drop the member and reopen the store. The log
 /// must give Raft's guarantees, and commit a [`Proposal`] in its own term or never.
+///
+/// A host should use `Replica` (feature `std`), which wraps a member and checks its store and its log.
 ///
 /// A clone is an independent copy, for experiments. Only one of the two may serve.
 ///

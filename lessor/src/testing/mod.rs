@@ -6,16 +6,16 @@ use core::time::Duration;
 
 use crate::{Command, Config, Effect, Error, Instant, Item, LeaseId, Lessor, Ticket, Ttl};
 
-#[cfg(any(feature = "redb", feature = "tokio"))]
+#[cfg(feature = "std")]
 mod backend_suite;
 #[cfg(feature = "tokio")]
 pub(crate) mod log;
 #[cfg(feature = "tokio")]
 mod log_suite;
-#[cfg(any(feature = "redb", feature = "tokio"))]
+#[cfg(feature = "std")]
 pub(crate) mod store_model;
 
-#[cfg(any(feature = "redb", feature = "tokio"))]
+#[cfg(feature = "std")]
 pub use self::backend_suite::{BackendSuite, BackendViolation, HostValues, backend_suite};
 #[cfg(feature = "tokio")]
 pub use self::log::{LogChecker, LogViolation};

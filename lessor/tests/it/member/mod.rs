@@ -5,6 +5,7 @@ mod chunking;
 mod contract;
 mod fuzzer;
 mod recording;
+mod replica;
 mod requests;
 mod scripted;
 mod snapshots;

@@ -1,6 +1,6 @@
 //! A tap on a member's inputs and outputs.
 
-use std::task::Waker;
+use core::task::Waker;
 
 use crate::{Config, Instant, Member, MemberInput, Output};
 
