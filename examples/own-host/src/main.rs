@@ -1,173 +1,73 @@
-//! A custom host: an event loop around lessor's `Member`, without the driver.
-//!
-//! The feature `hasty` injects a bug: when a commit ends, the host reports all applied entries as durable, though those
-//! applied during the commit are only in the next one.
+//! Takes three members through a failover.
 
-use std::collections::BTreeMap;
-use std::future::{Future, pending, ready};
-use std::pin::Pin;
-use std::process::ExitCode;
+mod threads;
 
-use lessor::backend::{Backend, BackendError};
-use lessor::driver::{CallError, Log, Observer, Runtime};
-use lessor::{Instant, LogIndex, Member, MemberInput, Output};
-use lessor::{Request, RequestError, Response, StateAt, Ticket};
-use lessor_sim::host::{Host, HostError, Seat, SimBackend, SimLog, SimRuntime, Tap, Testbed};
-use tokio::sync::{mpsc, oneshot};
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
 
-fn main() -> ExitCode {
-    lessor_sim::main(Testbed::new().host("plain-loop", PlainLoop))
+use lessor::{LeaseId, MemberId, Request, RequestError, Response, Ttl};
+use own_host::{Error, Event};
+
+use self::threads::{Cluster, MEMBERS};
+
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+fn main() -> Result<(), Error> {
+    let directory = tempfile::tempdir()?;
+    let cluster = Arc::new(Cluster::default());
+    let threads = MEMBERS.map(|member| {
+        let cluster = cluster.clone();
+        let directory = directory.path().to_owned();
+        thread::spawn(move || {
+            if let Err(error) = cluster.run(member, &directory) {
+                eprintln!("member {member} has failed: {error}");
+                std::process::exit(1);
+            }
+        })
+    });
+
+    let id = grant(&cluster, Ttl::from_secs(600))?;
+    let (leader, _) = call(&cluster, &Request::Claim { id, items: vec!["lock".into()] })?;
+    println!("member {leader} leads, and lease {id} holds the lock");
+    let unrenewed = grant(&cluster, Ttl::from_secs(2))?;
+
+    cluster.send(leader, Event::Stop);
+    while !threads[leader.0 as usize - 1].is_finished() {
+        thread::sleep(RETRY_DELAY);
+    }
+    println!("member {leader} has stopped");
+    call(&cluster, &Request::Renew { id })?;
+    let (successor, holder) = call(&cluster, &Request::LeaseOf { item: "lock".into() })?;
+    assert_eq!(holder, Response::LeaseOf(Some(id)));
+    println!("member {successor} leads, and lease {id} still holds the lock");
+
+    while call(&cluster, &Request::Lookup { id: unrenewed })?.1 != Response::Lookup(None) {
+        thread::sleep(RETRY_DELAY);
+    }
+    println!("lease {unrenewed} was not renewed, and is gone");
+    for (member, thread) in MEMBERS.into_iter().zip(threads) {
+        cluster.send(member, Event::Stop);
+        thread.join().map_err(|_| "a member has panicked")?;
+    }
+    Ok(())
 }
 
-struct PlainLoop;
-
-impl Host for PlainLoop {
-    async fn run(&self, mut seat: Seat) -> Result<(), HostError> {
-        let runtime = seat.runtime();
-        let mut backend = seat.open_backend().await?;
-        let (stored, backend) = runtime.run_blocking(move || (backend.load(), backend)).await;
-        let stored = stored?;
-        let backend = Some(backend);
-        let id_salt = Some(seat.config().id_salt.unwrap_or(stored.id_salt));
-        let digest = stored.digest;
-        let at = StateAt::from(stored);
-        let member = Member::new(&seat.config().with_id_salt(id_salt), &at)?;
-        if member.lessor().digest() != digest {
-            return Err("the store has another digest than its leases".into());
-        }
-        let mut log = seat.log()?;
-        let tap = seat.tap();
-        log.start(at.applied)?;
-        let (sender, requests) = mpsc::unbounded_channel();
-        seat.serve_with(move |request| {
-            let (reply, answer) = oneshot::channel();
-            // If the loop has ended, it drops the reply, and the request's outcome is unknown.
-            let _ = sender.send((request, reply));
-            async { answer.await.unwrap_or(Err(RequestError::Unknown)).map_err(CallError::Request) }
-        });
-        let committing = Box::pin(pending());
-        let running = Running {
-            runtime,
-            member,
-            log,
-            tap,
-            backend,
-            committing,
-            callers: BTreeMap::new(),
-            tickets: 0,
-            requests,
-        };
-        running.run(&seat).await
+fn grant(cluster: &Cluster, ttl: Ttl) -> Result<LeaseId, Error> {
+    match call(cluster, &Request::Grant { id: None, ttl })? {
+        (_, Response::Granted { id, .. }) => Ok(id),
+        (_, other) => Err(format!("a grant got the response {other:?}").into()),
     }
 }
 
-type Reply = oneshot::Sender<Result<Response, RequestError>>;
-type Committed = ((Result<(), BackendError>, SimBackend), LogIndex);
-
-struct Running {
-    runtime: SimRuntime,
-    member: Member,
-    log: SimLog,
-    tap: Tap,
-    /// The store, or `None` while a commit is in flight.
-    backend: Option<SimBackend>,
-    committing: Pin<Box<dyn Future<Output = Committed> + Send>>,
-    callers: BTreeMap<Ticket, Reply>,
-    tickets: u64,
-    requests: mpsc::UnboundedReceiver<(Request, Reply)>,
-}
-
-impl Running {
-    async fn run(mut self, seat: &Seat) -> Result<(), HostError> {
-        let outcome = self.run_until_ended(seat).await;
-        // The next process must find the store closed, even if the log failed during a commit.
-        if self.backend.is_none() {
-            drop(self.committing.await);
-        }
-        self.log.close().await;
-        outcome
-    }
-
-    async fn run_until_ended(&mut self, seat: &Seat) -> Result<(), HostError> {
-        loop {
-            while let Some(output) = self.member.poll_output() {
-                self.tap.output(&output);
-                self.handle_output(output)?;
-            }
-            if self.requests.is_closed() && self.requests.is_empty() && self.backend.is_some() {
-                if self.member.is_stopped() {
-                    return Ok(());
-                }
-                if self.member.is_idle() {
-                    self.input(MemberInput::Stop)?;
-                    continue;
-                }
-            }
-            let timer = self.member.poll_timeout().unwrap_or(Instant::MAX);
-            // Requests take priority over the timer, because a renew may have arrived before its
-            // lease was due.
-            let input = tokio::select! {
-                biased;
-                ((result, backend), applied) = &mut self.committing => {
-                    self.backend = Some(backend);
-                    self.committing = Box::pin(pending());
-                    result?;
-                    self.log.applied(applied);
-                    let hasty = cfg!(feature = "hasty");
-                    MemberInput::Persisted(if hasty { self.member.applied() } else { applied })
-                }
-                event = self.log.next() => match event?.into_input() {
-                    Some(input) => input,
-                    // The modelled log makes the snapshots for lagging members.
-                    None => continue,
-                },
-                Some((request, reply)) = self.requests.recv() => {
-                    self.tickets += 1;
-                    self.callers.insert(Ticket(self.tickets), reply);
-                    MemberInput::Request { ticket: Ticket(self.tickets), request }
-                }
-                () = self.runtime.sleep_until(timer) => MemberInput::Timeout,
-                () = seat.stopped() => {
-                    self.requests.close();
-                    continue;
-                }
-                () = ready(()), if self.member.is_applying() => MemberInput::GoOn,
-            };
-            self.input(input)?;
+/// Tries each member in turn, and returns the one that has responded.
+fn call(cluster: &Cluster, request: &Request) -> Result<(MemberId, Response), Error> {
+    for member in MEMBERS.into_iter().cycle().take(3_000) {
+        match cluster.call(member, request.clone()) {
+            Ok(response) => return Ok((member, response)),
+            Err(RequestError::Refused(error)) => return Err(error.into()),
+            Err(_) => thread::sleep(RETRY_DELAY),
         }
     }
-
-    fn input(&mut self, input: MemberInput) -> Result<(), HostError> {
-        let now = self.runtime.now();
-        let gone = self.callers.extract_if(.., |_, reply| reply.is_closed());
-        let gone = gone.map(|(ticket, _)| MemberInput::Forget(ticket));
-        for input in gone.chain([input]).collect::<Vec<_>>() {
-            self.tap.before(now, &input);
-            self.member.handle_input(now, input)?;
-            self.tap.after(now, &self.member);
-        }
-        Ok(())
-    }
-
-    fn handle_output(&mut self, output: Output) -> Result<(), HostError> {
-        match output {
-            Output::Propose(proposal) => self.log.propose(proposal),
-            Output::Confirm(confirmation) => self.log.confirm(confirmation),
-            Output::Campaign => self.log.campaign(),
-            Output::Resign => self.log.resign(),
-            Output::Commit(transaction) => {
-                let applied = transaction.applied;
-                let mut backend = self.backend.take().ok_or("one commit at a time")?;
-                let commit = move || (backend.commit(transaction), backend);
-                let commit = self.runtime.run_blocking(commit);
-                self.committing = Box::pin(async move { (commit.await, applied) });
-            }
-            Output::Answer { ticket, answer } => {
-                self.callers.remove(&ticket).map(|reply| reply.send(answer));
-            }
-            // This host has no subscribers and no request limit.
-            Output::Expired(_) | Output::Waits(_) => {}
-        }
-        Ok(())
-    }
+    Err("no member serves".into())
 }

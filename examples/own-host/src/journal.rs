@@ -1,0 +1,74 @@
+//! An append-only file of records. It is never compacted, which a real host would do.
+
+use std::fs::File;
+use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+/// A real file, or a simulated one.
+pub trait Disk: Send + 'static {
+    /// Locks the file until it is dropped. Fails with `WouldBlock` if it is already locked.
+    fn lock(&mut self) -> io::Result<()>;
+    fn read(&mut self) -> io::Result<Vec<u8>>;
+    fn truncate(&mut self, length: u64) -> io::Result<()>;
+    fn append(&mut self, bytes: &[u8]) -> io::Result<()>;
+    fn sync(&mut self) -> io::Result<()>;
+}
+
+impl Disk for File {
+    fn lock(&mut self) -> io::Result<()> {
+        Ok(self.try_lock()?)
+    }
+
+    fn read(&mut self) -> io::Result<Vec<u8>> {
+        let mut bytes = Vec::new();
+        self.read_to_end(&mut bytes)?;
+        Ok(bytes)
+    }
+
+    fn truncate(&mut self, length: u64) -> io::Result<()> {
+        self.set_len(length)
+    }
+
+    fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.seek(SeekFrom::End(0))?;
+        self.write_all(bytes)
+    }
+
+    fn sync(&mut self) -> io::Result<()> {
+        self.sync_data()
+    }
+}
+
+pub struct Journal(Box<dyn Disk>);
+
+impl Journal {
+    /// Locks the file and returns its records. A record that a power cut has torn ends the file, and is dropped.
+    pub fn open<T: DeserializeOwned>(mut disk: impl Disk) -> io::Result<(Self, Vec<T>)> {
+        disk.lock()?;
+        let bytes = disk.read()?;
+        let mut rest = &*bytes;
+        let mut records = Vec::new();
+        while let Ok(((checksum, body), next)) = postcard::take_from_bytes::<(u32, &[u8])>(rest)
+            && !body.is_empty()
+            && checksum == crc32fast::hash(body)
+        {
+            records.push(postcard::from_bytes(body).map_err(io::Error::other)?);
+            rest = next;
+        }
+        disk.truncate((bytes.len() - rest.len()) as u64)?;
+        // The last process may have died between a write and its fsync.
+        disk.sync()?;
+        Ok((Self(Box::new(disk)), records))
+    }
+
+    /// Returns once the record is durable.
+    pub fn append(&mut self, record: &impl Serialize) -> io::Result<()> {
+        let body = postcard::to_stdvec(record).map_err(io::Error::other)?;
+        let header = (crc32fast::hash(&body), body.len());
+        let header = postcard::to_stdvec(&header).map_err(io::Error::other)?;
+        self.0.append(&[header, body].concat())?;
+        self.0.sync()
+    }
+}
