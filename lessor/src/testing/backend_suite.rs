@@ -62,6 +62,7 @@ pub struct BackendSuite<'a, B> {
     examples: &'a [HostCommand],
     checks_lock: bool,
     max_item_bytes: usize,
+    has_large_cases: bool,
 }
 
 impl<'a, B: Backend> BackendSuite<'a, B> {
@@ -74,6 +75,7 @@ impl<'a, B: Backend> BackendSuite<'a, B> {
             examples: &[],
             checks_lock: true,
             max_item_bytes: MAX_QUEUE_ITEM_BYTES,
+            has_large_cases: true,
         }
     }
 
@@ -89,20 +91,29 @@ impl<'a, B: Backend> BackendSuite<'a, B> {
         Self { max_item_bytes, ..self }
     }
 
+    /// Sets whether the suite ends with its large cases, as it does by default: the longest items, and a lease of 66,000
+    /// items. Only they check the rule `size`. They are slow on a database server, and their sizes do not depend on the
+    /// seed, so a loop over seeds needs them only once: `.large_cases(seed == 0)`.
+    pub fn large_cases(self, has_large_cases: bool) -> Self {
+        Self { has_large_cases, ..self }
+    }
+
     /// Runs the suite. `seed` determines the workload, which has some 300 commits and 60 restarts.
     ///
     /// # Errors
     ///
     /// The first rule that is broken.
     pub fn run(self, seed: u64) -> Result<(), BackendViolation> {
-        let Self { open, values, examples, checks_lock, max_item_bytes } = self;
+        let Self { open, values, examples, checks_lock, max_item_bytes, has_large_cases } = self;
         let values = values.as_deref();
         let put =
             |key: &str, value: &str, lease| values.expect("it has values").put(key, value, lease);
         let commands =
             if values.is_some() { Commands::Puts(&put) } else { Commands::Examples(examples) };
-        Run { open, values, checks_lock, model: Model::new(commands, seed), salt: None }
-            .all_steps(max_item_bytes)
+        let model = Model::new(commands, seed);
+        let mut run = Run { open, values, checks_lock, model, salt: None };
+        let store = run.random_steps()?;
+        if has_large_cases { run.large_cases(store, max_item_bytes) } else { Ok(()) }
     }
 }
 
@@ -139,7 +150,7 @@ struct Run<'a, B> {
 }
 
 impl<B: Backend> Run<'_, B> {
-    fn all_steps(&mut self, max_item_bytes: usize) -> Result<(), BackendViolation> {
+    fn random_steps(&mut self) -> Result<B, BackendViolation> {
         let mut store = self.open("load")?;
         let empty = (self.model.clone(), self.snapshot(&mut store)?);
         let mut saved = empty.clone();
@@ -164,7 +175,10 @@ impl<B: Backend> Run<'_, B> {
                 store = self.commit_out_of_order(store, step / 14)?;
             }
         }
-        store = self.commit_twice(store)?;
+        self.commit_twice(store)
+    }
+
+    fn large_cases(&mut self, mut store: B, max_item_bytes: usize) -> Result<(), BackendViolation> {
         let longest = self.model.longest_items(max_item_bytes);
         self.commit_large(&mut store, &format!("items of {max_item_bytes} random bytes"), longest)?;
         self.commit_large(&mut store, "a lease of 66,000 items", Model::most_items())

@@ -279,14 +279,14 @@ fn opener(bug: Option<Bug>) -> impl FnMut() -> Result<Store, BackendError> {
     }
 }
 
-fn run(bug: Option<Bug>, seed: u64) -> Result<(), BackendViolation> {
-    BackendSuite::new(opener(bug)).values(Values).run(seed)
+fn suite(bug: Option<Bug>) -> BackendSuite<'static, Store> {
+    BackendSuite::new(opener(bug)).values(Values)
 }
 
 #[test]
 fn correct_stores_pass() {
     for seed in 0..8 {
-        run(None, seed).unwrap();
+        suite(None).large_cases(seed == 0).run(seed).unwrap();
     }
     let directory = tempfile::tempdir().unwrap();
     BackendSuite::new(|| RedbBackend::open(directory.path().join("leases.redb"))).run(0).unwrap();
@@ -298,6 +298,15 @@ fn item_length_is_the_hosts_choice() {
         |bytes| BackendSuite::new(opener(Some(Bug::IndexesItems))).max_item_bytes(bytes).run(0);
     run(2_000).unwrap();
     assert_eq!(run(3_000).unwrap_err().rule(), "size");
+}
+
+#[test]
+fn large_cases_run_unless_turned_off() {
+    for bug in [Bug::IndexesItems, Bug::BindsEachItem].map(Some) {
+        assert_eq!(suite(bug).run(1).unwrap_err().rule(), "size");
+        assert_eq!(backend_suite(opener(bug), &[], 1).unwrap_err().rule(), "size");
+        suite(bug).large_cases(false).run(1).unwrap();
+    }
 }
 
 /// Callers of `backend_suite` may lock their store in other ways, or not at all in their test.
@@ -346,8 +355,10 @@ fn canary_each_rule_of_a_store() {
         (Bug::KeepsReplies, "replies", ""),
         (Bug::HasNoReplies, "replies", "the reply to"),
     ] {
-        let violations =
-            [0, 1, 2].map(|seed| run(Some(bug), seed).expect_err(&format!("{bug:?}, seed {seed}")));
+        let violations = [0, 1, 2].map(|seed| {
+            let suite = suite(Some(bug)).large_cases(rule == "size");
+            suite.run(seed).expect_err(&format!("{bug:?}, seed {seed}"))
+        });
         // A wrong value may show in a reply first.
         let is_named = |it: &&BackendViolation| {
             (it.rule() == rule || (rule, it.rule()) == ("apply", "replies"))
