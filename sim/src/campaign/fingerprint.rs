@@ -8,8 +8,11 @@ use crate::record::source_path::portable;
 /// The fingerprint of all failed expectations.
 pub(crate) const EXPECTATION: &str = "expectation";
 
-/// The first violated property, with its clause as in `SPEC-response`, or the location of the panic.
-/// Empty if nothing failed.
+/// Separates a property from the reason of an exit.
+const EXIT: &str = "-exit-";
+
+/// The first violated property, or the location of the panic. The property comes with its clause, as in
+/// `SPEC-response`, or with the reason of a custom host's exit, as in `S43-exit-5f0c21aa`. Empty if nothing failed.
 #[must_use]
 pub fn fingerprint(report: &Report) -> String {
     let fails = match report.verdict() {
@@ -21,9 +24,10 @@ pub fn fingerprint(report: &Report) -> String {
         (Some(panic), _) => {
             format!("panic-{}-{}", portable(&panic.file).replace('/', "-"), panic.line)
         }
-        (None, Some(Reported { finding, .. })) => match finding.clause {
-            Some(clause) => format!("SPEC-{}", clause.name()),
-            None => finding.id.into(),
+        (None, Some(Reported { finding, .. })) => match (finding.clause, finding.exit) {
+            (Some(clause), _) => format!("SPEC-{}", clause.name()),
+            (None, Some(reason)) => format!("{}{EXIT}{reason:08x}", finding.id),
+            (None, None) => finding.id.into(),
         },
         (None, None) => EXPECTATION.to_owned(),
     }
@@ -35,7 +39,9 @@ pub(super) fn fails_like(report: &Report, goal: &str, original: &Report) -> bool
     let missed = &report.trace.fulfilment.missed;
     let is_repeated =
         |first: &Miss| missed.iter().any(|it| it.line == first.line && it.actual == first.actual);
-    fingerprint(report) == goal
+    let actual = fingerprint(report);
+    // A goal that names no reason matches any exit.
+    (actual == goal || without_reason(&actual) == goal)
         && (goal != EXPECTATION || original.trace.fulfilment.missed.first().is_none_or(is_repeated))
 }
 
@@ -44,6 +50,13 @@ pub(crate) fn property_of(fingerprint: &str) -> &str {
     match fingerprint.split_once('-') {
         Some(("panic", _)) => "S15",
         Some(("SPEC", _)) => "SPEC",
+        _ => without_reason(fingerprint),
+    }
+}
+
+fn without_reason(fingerprint: &str) -> &str {
+    match fingerprint.split_once(EXIT) {
+        Some((id @ ("S4" | "S4b" | "S43"), _)) => id,
         _ => fingerprint,
     }
 }

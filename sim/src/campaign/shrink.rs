@@ -339,7 +339,7 @@ fn part(herd: &Herd, from: u32, to: u32) -> Herd {
 /// Candidates with fewer members. Steps that name a removed member are dropped, or redirected to a remaining one.
 fn members(scenario: &Script) -> Vec<Script> {
     let mut simpler = Vec::new();
-    for members in (1..scenario.members).take(3) {
+    for members in 1..scenario.members {
         let most = u64::from(members);
         let mut without = Script { members, ..scenario.clone() };
         let gone = |action: &mut Instruction| {

@@ -193,6 +193,13 @@ impl Tool {
             output::BAD_INPUT
         })?;
         self.log = PartName::new(name);
+        let fewest = *self.testbed.selected_guarantees().members().start();
+        if self.log == Some(PartName::LOCAL) && fewest > 1 {
+            output::print_error(&format!(
+                "the log \"local\" has one member, but the host needs at least {fewest}; choose another log"
+            ));
+            return Err(output::BAD_INPUT);
+        }
         self.called.arguments = self.testbed.arguments().to_vec();
         Ok(self)
     }

@@ -109,6 +109,11 @@ impl Consensus {
         }
     }
 
+    /// Whether the last role that a custom log delivered to a member is that of this term's leader.
+    pub(crate) fn was_told_to_lead(&self, member: MemberId, term: Term) -> bool {
+        matches!(self, Self::Own(log) if log.leaders.get(&member) == Some(&term))
+    }
+
     /// The number of injected proposal losses that are still pending.
     #[must_use]
     pub fn losses_left(&self) -> u64 {

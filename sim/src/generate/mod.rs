@@ -4,6 +4,7 @@
 //! Each part draws from its own named ChaCha stream, so that an extra draw in one part shifts no
 //! other. A generated scenario replays without the generator. All arithmetic is on integers.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use lessor::Request;
@@ -61,8 +62,8 @@ pub(crate) struct Selection {
     pub(crate) store: Option<PartName>,
     pub(crate) host: Option<PartName>,
     pub(crate) log: Option<PartName>,
-    /// Whether the host can have several members.
-    pub(crate) replicates: bool,
+    /// The sizes of group that the host supports.
+    pub(crate) members: RangeInclusive<u8>,
     pub(crate) clients: Vec<String>,
 }
 
@@ -99,8 +100,9 @@ impl Selection {
 
     fn swarm(&self, seed: u64) -> Script {
         let is_local = self.log.as_ref() == Some(&PartName::LOCAL);
-        let is_alone = is_local || !self.replicates;
-        let mut scenario = if is_alone { for_standalone(seed) } else { for_cluster(seed) };
+        let is_alone = is_local || *self.members.end() == 1;
+        let mut scenario =
+            if is_alone { for_standalone(seed) } else { swarm::for_sizes(seed, &self.members) };
         scenario.store = self.store.clone().unwrap_or(scenario.store);
         scenario.host = self.host.clone().unwrap_or(scenario.host);
         if scenario.host != PartName::DRIVER && scenario.store == PartName::REDB_KEYS {
@@ -109,7 +111,15 @@ impl Selection {
         }
         scenario.drop_unsupported_steps();
         let mut scenario = match &self.log {
-            Some(log) if *log == PartName::RAFT => raft::on_raft(scenario),
+            Some(log) if *log == PartName::RAFT => {
+                // Raft's episodes choose their own number of members.
+                let moved = raft::on_raft(scenario.clone());
+                if self.members.contains(&moved.members) {
+                    moved
+                } else {
+                    scenario.on_log(PartName::RAFT)
+                }
+            }
             None if self.is_built_in() => raft::maybe_on_raft(scenario),
             Some(log) => scenario.on_log(log.clone()),
             None => scenario,

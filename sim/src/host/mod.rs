@@ -152,8 +152,12 @@ impl Testbed {
             panic!("{unknown}");
         }
         world.set_checkers(&self.checkers);
-        if !self.guarantees(&scenario.host).durability {
+        let guarantees = self.guarantees(&scenario.host);
+        if !guarantees.durability {
             world.set_volatile();
+        }
+        if !guarantees.replicates() {
+            world.set_standalone();
         }
         match &options.events {
             None => world.set_focus(&options.focus),

@@ -1,7 +1,7 @@
 //! Reports a member's inputs and outputs to the world.
 
 use lessor::driver::Observer;
-use lessor::{Instant, Member, MemberId, MemberInput, Output};
+use lessor::{Config, Instant, Member, MemberId, MemberInput, Output};
 
 use super::Shared;
 use super::metrics::Exporter;
@@ -12,6 +12,9 @@ use crate::world::World;
 /// A host calls [`before`](Observer::before) and [`after`](Observer::after) around each [`Member::handle_input`],
 /// [`output`](Observer::output) before it executes an output, and [`idle`](Observer::idle) when no output is left. The
 /// properties of a member's internals are checked only through these calls.
+///
+/// A host should also call [`opened`](Observer::opened) at each start. Otherwise the testbed takes the member's starting
+/// state from the testbed's store, or infers it from the first input.
 pub struct Tap {
     pub(super) shared: Shared,
     pub(super) member: MemberId,
@@ -26,11 +29,19 @@ impl Tap {
         let mut world = self.shared.world();
         if world.process_number(self.member) == self.process {
             show(&mut world);
+            // The testbed's log wakes the main task at its own calls.
+            if world.is_log_tapped() && world.needs_host() {
+                self.shared.changed.notify_one();
+            }
         }
     }
 }
 
 impl Observer for Tap {
+    fn opened(&mut self, clock: Instant, _: &Config, member: &Member) {
+        self.show(|world| world.member_opened(self.member, clock, member));
+    }
+
     fn before(&mut self, clock: Instant, input: &MemberInput) {
         self.show(|world| world.before_input(self.member, clock, input));
     }

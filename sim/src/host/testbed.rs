@@ -222,13 +222,15 @@ impl Testbed {
         if self.starts_clients && scenario.times_from != Origin::Start {
             return Err(format!("{name}: an application's clients do not wait for `times_from`; use the step `await-leader`").into());
         }
-        if *members > 1 && !self.guarantees(host).replication {
-            let error = format!(
-                "{name}: it has {members} members, but the host \"{host}\" does not promise replication; set members = 1"
-            );
-            return Err(error.into());
-        }
-        Ok(())
+        let (fewest, most) = self.guarantees(host).members().into_inner();
+        let limit = match *members {
+            2.. if most == 1 => "does not promise replication; set members = 1".to_owned(),
+            size if size < fewest => format!("needs at least {fewest}; set members = {fewest}"),
+            size if size > most => format!("allows at most {most}; set members = {most}"),
+            _ => return Ok(()),
+        };
+        let noun = if *members == 1 { "member" } else { "members" };
+        Err(format!("{name}: it has {members} {noun}, but the host \"{host}\" {limit}").into())
     }
 
     /// The guarantees of a registered host.
@@ -345,7 +347,7 @@ impl Testbed {
             store: self.store.clone(),
             host: self.host.clone(),
             log: self.log.clone(),
-            replicates: self.selected_guarantees().replication,
+            members: self.selected_guarantees().members(),
             clients: self.application.names(),
         };
         let mut scenario = selection.generate(seed);

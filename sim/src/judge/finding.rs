@@ -21,6 +21,8 @@ pub(crate) struct Finding {
     pub(crate) message: String,
     /// The rule of the specification from which a member has deviated.
     pub(crate) clause: Option<Clause>,
+    /// Identifies the reason for which a custom host has exited.
+    pub(crate) exit: Option<u32>,
     /// The member at fault, if it is not the event's.
     pub(crate) member: Option<MemberId>,
     /// The lease that the failure is mainly about.
@@ -48,6 +50,7 @@ impl Finding {
             is_of_application: false,
             message,
             clause: None,
+            exit: None,
             member: None,
             lease: None,
             subjects: topics.iter().copied().map(Subject::Topic).collect(),

@@ -69,6 +69,12 @@ pub struct Oracle {
     is_tap_unused: bool,
     is_log_unused: bool,
     is_store_unused: bool,
+    /// Whether the tap shows the entries of the host's own log.
+    is_log_tapped: bool,
+    is_host_custom: bool,
+    /// Whether the host does not promise durability; and whether it does not promise replication.
+    is_host_volatile: bool,
+    is_host_standalone: bool,
     /// Whether hosts limit admitted requests to `Config::queue`.
     has_queue: bool,
     /// Whether the log is a standalone member's, whose entries commit only once stored.
@@ -114,6 +120,10 @@ impl Oracle {
             is_tap_unused: false,
             is_log_unused: false,
             is_store_unused: false,
+            is_log_tapped: false,
+            is_host_custom: false,
+            is_host_volatile: false,
+            is_host_standalone: false,
             has_queue: true,
             local: false,
             restored_at: Duration::ZERO,
@@ -169,7 +179,9 @@ impl Oracle {
                 self.check_fact(now, member, clock, &handed);
             }
             &Kind::Log(&Note::Elected { term, leader, barrier, .. }) => {
-                if let Err(broken) = check_barrier(self.log.last(), term, barrier) {
+                if !self.is_log_opaque
+                    && let Err(broken) = check_barrier(self.log.last(), term, barrier)
+                {
                     self.report_violation(now, leader, broken);
                 }
                 self.check_fact(now, NO_MEMBER, Instant::ZERO, &Fact::Elected { term, leader });
@@ -210,7 +222,8 @@ impl Oracle {
                     Exit { error, failures: *met, is_corrupt: *rotten, uses_store, is_starting };
                 // The check of the error's remedy may already have reported it.
                 if let (Err(finding), []) = (exit.check(), &self.findings[..]) {
-                    self.report_violation(now, member, finding);
+                    let exit = self.is_host_custom.then(|| exit.reason());
+                    self.report_violation(now, member, Finding { exit, ..finding });
                 }
             }
             Kind::Down { .. } => {
@@ -218,6 +231,7 @@ impl Oracle {
                 self.check_fact(now, member, Instant::ZERO, &Fact::Demoted);
                 self.check_fact(now, member, Instant::ZERO, &Fact::Gone);
             }
+            Kind::Restarted => self.restarted(member),
             Kind::Exchanged(_) => {
                 *self.model(member) = MemberModel::default();
                 self.check_fact(now, member, Instant::ZERO, &Fact::Replaced);
@@ -388,6 +402,7 @@ impl Oracle {
 
     /// Declares that members run on a custom host, which need not use the tap, the log or the store.
     pub(crate) fn parts_are_optional(&mut self) {
+        self.is_host_custom = true;
         self.is_tap_unused = true;
         self.is_log_unused = true;
         self.is_store_unused = true;
@@ -395,6 +410,22 @@ impl Oracle {
 
     pub(crate) fn log_is_used(&mut self) {
         self.is_log_unused = false;
+    }
+
+    /// Declares that the host has its own log, whatever the scenario names. Only a standalone host may use its store as
+    /// that log.
+    pub(crate) fn log_is_tapped(&mut self) {
+        self.is_log_tapped = true;
+        self.local = self.is_host_standalone;
+    }
+
+    /// Whether the testbed's log or the tap reports entries and roles.
+    pub(crate) fn follows_log(&self) -> bool {
+        self.uses_log() || self.is_log_tapped
+    }
+
+    pub(crate) fn is_log_opaque(&self) -> bool {
+        self.is_log_opaque
     }
 
     pub(crate) fn store_is_used(&mut self) {
@@ -418,6 +449,12 @@ impl Oracle {
     /// Declares that the host does not promise durability.
     pub(crate) fn host_is_volatile(&mut self) {
         self.history.set_volatile();
+        self.is_host_volatile = true;
+    }
+
+    /// Declares that the host does not promise replication.
+    pub(crate) fn host_is_standalone(&mut self) {
+        self.is_host_standalone = true;
     }
 
     /// Declares that some member's host is not the built-in driver.
@@ -490,7 +527,7 @@ impl Oracle {
         answer: &Result<Response, RequestError>,
     ) {
         // A response that was in flight during a restore is about the history that the restore discarded.
-        if *answer != Err(RequestError::Unknown) && sent >= self.restored_at && self.uses_log() {
+        if *answer != Err(RequestError::Unknown) && sent >= self.restored_at && self.follows_log() {
             let began = sent;
             let sent = self.clocks.of_lessees(sent);
             let answered = Fact::Answered { request, began, sent, answer };

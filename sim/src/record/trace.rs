@@ -129,6 +129,11 @@ impl Trace {
         self.appended += 1;
     }
 
+    /// Replaces the text of the opening line, which is not hashed.
+    pub(crate) fn reword_first_line(&mut self, words: String) {
+        self.lines[0].words = words;
+    }
+
     /// A mark for [`since`](Self::since).
     pub(crate) fn mark(&self) -> usize {
         self.appended

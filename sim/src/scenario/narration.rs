@@ -5,19 +5,28 @@ use super::trigger::{RoleFilter, TriggerSpec};
 use super::{Need, PartName, Script, Span, write};
 
 impl Script {
-    /// Returns the opening lines of the trace, which describe the settings.
-    pub(crate) fn summary(&self) -> Vec<String> {
+    /// Returns the first line of the trace. Only the run shows whether a custom host uses the log and the store.
+    pub(crate) fn describe_parts(&self, uses_log: bool, uses_store: bool) -> String {
         let Self { members, log_name, store, host, deployment, .. } = self;
         let traits = [
             (self.forwards, ", forwarding"),
             (self.defers_commits(), ", deferred commits"),
-            (deployment.custom_storage && *store != PartName::JOURNAL, ", custom storage"),
+            (
+                uses_store && deployment.custom_storage && *store != PartName::JOURNAL,
+                ", custom storage",
+            ),
         ];
         let traits: String =
             traits.iter().filter_map(|(has, words)| has.then_some(*words)).collect();
-        let mut lines = vec![format!(
-            "a cluster of {members}: log {log_name}, store {store}, host {host}{traits}"
-        )];
+        let log = if uses_log { format!("log {log_name}, ") } else { String::new() };
+        let store = if uses_store { format!("store {store}, ") } else { String::new() };
+        format!("a cluster of {members}: {log}{store}host {host}{traits}")
+    }
+
+    /// Returns the opening lines of the trace, which describe the settings.
+    pub(crate) fn summary(&self) -> Vec<String> {
+        let deployment = &self.deployment;
+        let mut lines = vec![self.describe_parts(true, true)];
         if self.offers(&[Need::Raft]) {
             let transport = if self.offers(&[Need::Streams]) { "TCP" } else { "datagrams" };
             let legacy =

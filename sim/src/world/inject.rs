@@ -59,17 +59,25 @@ impl World {
     fn is_applicable(&self, fault: &Fault) -> bool {
         let machines = &self.machines;
         let oracle = self.observers.oracle();
+        // Until a member serves, its host may yet take the testbed's log and store.
+        let has_served = machines.ids().any(|member| machines.process(member).has_served());
         match *fault {
-            // Only the testbed's log can refill a store.
+            // Only the testbed's log can refill a store, and a host's own store need not be on that disk.
             Fault::Rot { .. }
             | Fault::ReplaceDisk { .. }
             | Fault::PutBack { .. }
             | Fault::Restore { .. }
-            | Fault::FailLog { .. }
-                if !oracle.uses_log() =>
+                if !oracle.uses_log() || !oracle.uses_store() =>
             {
                 false
             }
+            Fault::FailLog { .. } | Fault::Depose {} if !oracle.uses_log() => false,
+            Fault::Elect { .. } | Fault::Lose { .. } | Fault::Repeat { .. }
+                if has_served && !oracle.uses_log() =>
+            {
+                false
+            }
+            Fault::CreateAtOnce { .. } if has_served && !oracle.uses_store() => false,
             Fault::OpenAgain { .. } if !oracle.uses_store() => false,
             Fault::Depose {} => self.log.leader().is_some(),
             Fault::Crash(Crash { member, .. }) | Fault::Kill { member } => {

@@ -6,7 +6,7 @@ use lessor::MemberId;
 use lessor_raft::Remedy;
 
 use super::parts::agenda::Due;
-use super::parts::process::ProcessState;
+use super::parts::process::{ProcessState, Start};
 use super::{HostAction, World};
 use crate::env::disk::DiskFailures;
 use crate::judge::health::Part;
@@ -44,9 +44,11 @@ impl World {
     pub(crate) fn booted(&mut self, member: MemberId) {
         self.machines.process_mut(member).serve();
         self.start_server(member);
-        if self.machines.ids().all(|member| self.machines.is_up(member)) {
-            self.log.bootstrap(self.now());
+        if let Start::Unknown = self.machines.process(member).start() {
+            let is_restart = self.process_number(member) > 1;
+            self.observers.note_serving(self.now(), self.with_role(member), is_restart);
         }
+        self.bootstrap_log();
         self.drain_log();
     }
 

@@ -16,7 +16,9 @@ use crate::scenario::PartName;
 impl World {
     /// Whether the oracle knows the members' leases and deadlines, for which it needs the tap and the log.
     pub(super) fn shows_state(&self) -> bool {
-        self.observers.sees(Unseen::Inside) && self.observers.sees(Unseen::Log)
+        self.observers.sees(Unseen::Inside)
+            && self.observers.sees(Unseen::Log)
+            && !self.observers.oracle().is_log_opaque()
     }
 
     /// A member is about to handle an input.
@@ -25,6 +27,10 @@ impl World {
             return;
         }
         self.observers.reveal(Unseen::Inside);
+        if self.defer_first_input(member, clock, input) {
+            return;
+        }
+        self.tap_log_input(member, input);
         if matches!(input, MemberInput::HoldExpired(true)) {
             self.faults.count_hit_at(FaultKind::Subscribe, member);
         }
@@ -39,6 +45,7 @@ impl World {
         if self.is_dead(id) {
             return;
         }
+        self.resume_first_input(id, member);
         let was_primary = self.observers.oracle().is_primary(id);
         let shows = self.clock(id).read(self.now());
         self.emit_at(clock, id, Kind::Handled { member, was_primary, shows });
@@ -49,6 +56,7 @@ impl World {
         if !self.is_dead(member) {
             let clock = self.clock(member).read(self.now());
             self.emit_at(clock, member, Kind::Output(output));
+            self.tap_log_output(member, output);
         } else if matches!(output, Output::Answer { .. }) {
             self.machines.process_mut(member).record_late_response();
         }
@@ -76,7 +84,7 @@ impl World {
     /// Checks a member's metrics, when it is idle or its engine has exited.
     pub(super) fn check_metrics(&mut self, member: MemberId, shown: Option<&Metrics>, ended: bool) {
         // Without a tap there is nothing to compare the metrics with.
-        if let Some(shown) = shown.filter(|_| self.observers.sees(Unseen::Inside)) {
+        if let Some(shown) = shown.filter(|_| self.shows_state()) {
             let clock = self.clock(member).read(self.now());
             self.observers.oracle_mut().shows(self.run.now(), member, clock, shown, ended);
         }

@@ -49,6 +49,7 @@ mod report;
 mod requests;
 mod roles;
 mod store;
+mod tap;
 #[cfg(test)]
 mod tests;
 
@@ -186,6 +187,11 @@ impl World {
     /// Declares that the host does not promise durability.
     pub(crate) fn set_volatile(&mut self) {
         self.observers.oracle_mut().host_is_volatile();
+    }
+
+    /// Declares that the host does not promise replication.
+    pub(crate) fn set_standalone(&mut self) {
+        self.observers.oracle_mut().host_is_standalone();
     }
 
     /// Enables the event log.

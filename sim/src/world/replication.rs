@@ -16,7 +16,6 @@ use crate::env::raft::{Note, Raft};
 use crate::judge::Kind;
 use crate::model::{HostData, State};
 use crate::record::evidence::conditions::Leaderless;
-use crate::scenario::PartName;
 use crate::scenario::{CrashWhen, FaultKind};
 
 impl World {
@@ -47,7 +46,7 @@ impl World {
         if self.is_led() || !self.observers.sees(Unseen::Log) {
             return None;
         }
-        let elects = self.scenario.log_name != PartName::MODELLED
+        let elects = !self.log.is_modelled()
             || self.scenario.upkeep.election_timeout.is_some()
             || !self.allows_faults();
         Some(match self.log.leader().filter(|leader| self.machines.is_up(*leader)) {
@@ -64,7 +63,7 @@ impl World {
         }
     }
 
-    fn handle_log_note(&mut self, note: &Note) {
+    pub(super) fn handle_log_note(&mut self, note: &Note) {
         let member = match note {
             Note::Elected { leader, .. } => {
                 self.faults.election_ends(*leader, true);
@@ -103,7 +102,17 @@ impl World {
         self.observers.oracle_mut().log_is_used();
         self.log.consensus_mut().stands(member, applied);
         self.with_modelled_log(|raft, now| raft.start(now, member, applied));
+        self.bootstrap_log();
         self.drain_log();
+    }
+
+    /// Holds the first election, once all members serve requests on the testbed's log.
+    pub(super) fn bootstrap_log(&mut self) {
+        if self.observers.oracle().uses_log()
+            && self.machines.ids().all(|member| self.machines.is_up(member))
+        {
+            self.log.bootstrap(self.now());
+        }
     }
 
     pub(crate) fn proposed(&mut self, member: MemberId, proposal: Proposal) {
@@ -120,7 +129,7 @@ impl World {
 
     /// A member reports that the entries up to `applied` are durable.
     pub(crate) fn log_may_compact(&mut self, member: MemberId, applied: LogIndex) {
-        if !self.is_dead(member) && self.observers.sees(Unseen::Inside) {
+        if !self.is_dead(member) && self.shows_state() {
             self.emit(Some(member), Kind::MayDrop(applied));
         }
     }
@@ -172,7 +181,7 @@ impl World {
         self.drain_log();
     }
 
-    fn entry_delivered(&mut self, member: MemberId, entry: &Entry) {
+    pub(super) fn entry_delivered(&mut self, member: MemberId, entry: &Entry) {
         let gap = self.log.consensus_mut().hands(member, entry.index);
         if !gap && entry.index == self.observers.oracle().last_committed().next() {
             self.count_committed(entry);
@@ -247,6 +256,9 @@ impl World {
     /// Schedules an election if there is no leader and the scenario has an election timeout. Every ending has one,
     /// because a peer that was cut off may have a later term and depose the leader.
     fn watch_leader(&mut self) {
+        if !self.observers.oracle().uses_log() {
+            return;
+        }
         let is_healed = !self.allows_faults();
         let timeout = self.scenario.upkeep.election_timeout;
         let Some(timeout) = timeout.or(is_healed.then_some(ELECTION_TIMEOUT)) else { return };

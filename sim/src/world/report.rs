@@ -9,7 +9,7 @@ use strum::VariantArray as _;
 use super::World;
 use super::parts::observers::Unseen;
 use crate::compat;
-use crate::judge::{HISTORY_PROPERTIES, registry};
+use crate::judge::{HISTORY_PROPERTIES, Property, registry};
 use crate::record::coverage::{MARK_NEEDS, MARKS};
 use crate::record::report::Report;
 use crate::scenario::operation::DisruptionKind;
@@ -34,6 +34,10 @@ impl World {
         if let Some(count) = report.faults.get_mut(<&str>::from(DisruptionKind::Client)) {
             count.effective = count.effective.saturating_sub(self.clients.unfired_faults());
         }
+        let oracle = self.observers.oracle();
+        report.trace.reword_first_line(
+            self.scenario.describe_parts(oracle.uses_log(), oracle.uses_store()),
+        );
         report.hidden = self.hidden(&report);
         report.trace.fulfilment.effective = self.effective_lines(&report);
         report
@@ -62,12 +66,17 @@ impl World {
 
     /// The properties, marks and faults that this run's host, log or store cannot show.
     fn hidden(&self, report: &Report) -> BTreeSet<&'static str> {
-        let unseen = self.unobserved(report).filter(|_| !self.shows_state());
+        let oracle = self.observers.oracle();
+        let uses_all = self.shows_state() && oracle.uses_log() && oracle.uses_store();
+        let unseen = self.unobserved(report).filter(|_| !uses_all);
+        // Without a log, these have compared only empty stores.
+        let trivial = [Property::S4b, Property::S5].into_iter().filter(|_| !oracle.follows_log());
         let has_handle = self.observers.sees(Unseen::Handle);
         let is_met = |needs: &[Need]| {
             self.scenario.offers(needs) && (has_handle || !needs.contains(&Need::Handle))
         };
         unseen
+            .chain(trivial.map(Property::id))
             .chain(self.observers.oracle().inapplicable())
             .chain(REQUIREMENTS.iter().filter(|(_, needs)| !is_met(needs)).map(|(name, _)| *name))
             .filter(|name| HISTORY_PROPERTIES.iter().all(|property| property.id != *name))

@@ -126,8 +126,8 @@ impl World {
         }
         if answer.is_ok() {
             self.observers.acknowledge();
-            if !self.observers.sees(Unseen::Log) {
-                self.observers.oracle_mut().knows_no_log();
+            if !is_local(request) {
+                self.expect_log();
             }
         }
         let served = matches!(answer, Ok(_) | Err(RequestError::Refused(_)));

@@ -92,10 +92,12 @@ impl World {
         let oracle = self.observers.oracle();
         let has_tap = self.scenario.host == PartName::DRIVER || self.shows_state();
         let running = Vec::from_iter(self.members().filter(|member| self.machines.is_up(*member)));
-        let leads = |member: &MemberId| match (oracle.uses_log(), has_tap) {
-            (true, _) => self.log.leader() == Some(*member),
-            (false, true) => oracle.is_primary(*member),
-            (false, false) => self.scenario.members == 1,
+        let leads = |member: &MemberId| {
+            if oracle.follows_log() {
+                self.log.leader() == Some(*member)
+            } else {
+                self.scenario.members == 1
+            }
         };
         let leader = running.iter().copied().find(leads);
         let follows = |member: &MemberId| {

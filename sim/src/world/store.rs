@@ -5,7 +5,7 @@ use std::time::Duration;
 use lessor::backend::Stored;
 use lessor::{LeaseId, MemberId, StateAt};
 
-use super::parts::observers::Unseen;
+use super::parts::process::Start;
 use super::parts::storage::Medium;
 use super::{HostAction, World};
 use crate::env::disk::{Counters, FaultyDisk};
@@ -84,14 +84,18 @@ impl World {
     /// A member has read its store; `data` is what its host keeps there, if it has commands.
     pub(crate) fn loaded(&mut self, member: MemberId, stored: &Stored, data: Option<&HostData>) {
         self.emit_disk_operations(member);
+        let process = self.machines.process_mut(member);
+        if let Start::Tapped = process.start() {
+            // The member already runs, and its host reads the store for another purpose, such as a snapshot.
+            return;
+        }
+        let Stored { applied, digest, id_salt, .. } = *stored;
+        process.replace_start(Start::Loaded { applied, digest, id_salt });
         if self.deployment.complete_restore() {
             self.restore_log(stored, data);
         }
-        let storage = self.machines.storage_mut(member);
-        let exchanged = storage.open();
-        let rotten = storage.is_corrupt();
-        let is_edited = storage.medium() == Medium::Edited;
-        self.emit(Some(member), Kind::Opened { stored, exchanged, rotten });
+        let is_edited = self.machines.storage(member).medium() == Medium::Edited;
+        self.starts_from(member, stored);
         if is_edited {
             let what =
                 format!("expected member {member} to reject its edited store, but it opened");
@@ -115,7 +119,7 @@ impl World {
     /// Checks the contents of a member's store after a commit.
     pub(crate) fn read_back(&mut self, member: MemberId, state: &StateAt) {
         let is_sound = !self.machines.storage(member).is_corrupt() && !self.is_dead(member);
-        if is_sound && self.observers.sees(Unseen::Inside) {
+        if is_sound && self.shows_state() {
             self.emit(Some(member), Kind::ReadBack(state));
         }
     }

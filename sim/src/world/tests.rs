@@ -63,6 +63,20 @@ fn delayed_message_arrives_intact() {
     assert_eq!(received, [(1_001, vec![1]), (1_501, vec![2])]);
 }
 
+#[test]
+fn serving_member_is_not_down() {
+    let host = PartName::new("own").unwrap();
+    let mut world = World::new(&Script { members: 2, host, ..scenario() });
+    world.record_events(&<_>::default());
+    for member in world.members() {
+        world.end_process(member);
+        world.restart(member);
+    }
+    world.booted(MemberId(1));
+    world.spins(MemberId(1), 1);
+    assert_eq!(world.report().trace.context().conditions, ["member 2 is down since 0.000"]);
+}
+
 fn scenario() -> Script {
     let text = "schema = 1\nduration = \"99s\"\n";
     Script::from_toml("x.toml", text).expect("it is one")

@@ -37,11 +37,15 @@ mod guided;
 #[cfg(madsim)]
 mod history;
 #[cfg(madsim)]
+mod host_limits;
+#[cfg(madsim)]
 mod installed;
 mod laws;
 mod layering;
 #[cfg(madsim)]
 mod operations;
+#[cfg(madsim)]
+mod own_parts;
 #[cfg(madsim)]
 mod recipes;
 #[cfg(madsim)]

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use lessor::{Config, MemberId};
@@ -12,8 +13,8 @@ use super::draw::Draw;
 use crate::scenario::deployment::Settings;
 use crate::scenario::variables::Variables;
 use crate::scenario::{
-    Clocks, Configs, Delays, Disks, Ending, Fault, FaultKind, Instruction, MemberClock,
-    NetworkSettings, Origin, PartName, Script, ScriptStep, Upkeep,
+    Clocks, Configs, Delays, Disks, Ending, Fault, FaultKind, Instruction, MOST_MEMBERS,
+    MemberClock, NetworkSettings, Origin, PartName, Script, ScriptStep, Upkeep,
 };
 
 pub(super) mod faults;
@@ -23,7 +24,12 @@ mod succession;
 pub(super) mod workload;
 
 pub(crate) fn for_cluster(seed: u64) -> Script {
-    let scenario = draw_scenario(seed, false, DENSE_PERCENT);
+    for_sizes(seed, &(1..=MOST_MEMBERS))
+}
+
+/// A scenario whose number of members is in `allowed`.
+pub(super) fn for_sizes(seed: u64, allowed: &RangeInclusive<u8>) -> Script {
+    let scenario = draw_scenario(seed, allowed, DENSE_PERCENT);
     let mut draw = Draw::stream(seed, "local");
     let is_local = scenario.members == 1 && draw.chance(50);
     if is_local { standalone::on_local_log(&mut draw, scenario) } else { scenario }
@@ -32,22 +38,22 @@ pub(crate) fn for_cluster(seed: u64) -> Script {
 pub(crate) fn for_standalone(seed: u64) -> Script {
     standalone::on_local_log(
         &mut Draw::stream(seed, "local"),
-        draw_scenario(seed, true, DENSE_PERCENT),
+        draw_scenario(seed, &(1..=1), DENSE_PERCENT),
     )
 }
 
 /// A long scenario, in which little happens in any one second.
 pub(crate) fn generate_sparse(seed: u64) -> Script {
-    draw_scenario(seed, false, 0)
+    draw_scenario(seed, &(1..=MOST_MEMBERS), 0)
 }
 
 const DENSE_PERCENT: u32 = 95;
 
-fn draw_scenario(seed: u64, standalone: bool, dense_percent: u32) -> Script {
+fn draw_scenario(seed: u64, allowed: &RangeInclusive<u8>, dense_percent: u32) -> Script {
     let stream = |name| Draw::stream(seed, name);
     let mut sizes = stream("sizes");
     let members = sizes.weighted(&[(24, 1), (14, 2), (50, 3), (4, 4), (7, 5), (1, 7)]);
-    let members = if standalone { 1 } else { members };
+    let members = u8::clamp(members, *allowed.start(), *allowed.end());
     // The same faults in less time overlap more often, and few leases get the strictest checks.
     let is_dense = sizes.chance(dense_percent);
     let fault_phase = if is_dense { sizes.span(6, 20) } else { sizes.span(10, 60) };
@@ -66,7 +72,7 @@ fn draw_scenario(seed: u64, standalone: bool, dense_percent: u32) -> Script {
         faults::refuse_deletions(&mut keys, fault_phase, &mut scenario);
     }
     add_requests(&mut scenario, fault_phase);
-    add_faults(&mut scenario, fault_phase, !standalone && !is_dense);
+    add_faults(&mut scenario, fault_phase, allowed.contains(&3) && !is_dense);
     vary_requests(&mut scenario, fault_phase, is_dense);
     if scenario.store == PartName::REDB_KEYS && keys.chance(25) {
         faults::keep_only_owners(&mut scenario);

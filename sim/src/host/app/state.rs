@@ -190,6 +190,7 @@ impl<S: Debug> RunState<S> {
                     ),
                     is_of_application: true,
                     clause: None,
+                    exit: None,
                     member: None,
                     lease: None,
                 };

@@ -15,7 +15,44 @@ use crate::judge::{Fact, Property};
 use crate::model::{State, Store, named, text};
 
 impl Oracle {
-    /// Resets a member's model when it has loaded its store.
+    /// Forgets what has ended with a member's previous process.
+    pub(super) fn restarted(&mut self, member: MemberId) {
+        // A volatile host may begin another history at the same indexes.
+        self.is_log_opaque |=
+            self.is_host_volatile && (self.local || self.is_log_tapped) && !self.log.is_empty();
+        // With a store of its own, the process may serve and stop before the tap shows its start.
+        if self.is_store_unused
+            && let Some(model) = self.members.get_mut(&member)
+        {
+            let MemberModel { state, durable, store, persisted, recording, .. } =
+                std::mem::take(model);
+            *model = MemberModel {
+                recording,
+                state,
+                durable,
+                store,
+                persisted,
+                ..MemberModel::default()
+            };
+        }
+    }
+
+    /// Makes a member's twin a copy of `member`, which has the ID salt that its host chose.
+    pub(crate) fn replace_twin(&mut self, id: MemberId, clock: Instant, member: Option<&Member>) {
+        let twin = member.filter(|_| self.twins);
+        let recording = twin.map(|twin| MemberRecording::begin(clock, self.config.of(id), twin));
+        let model = self.model(id);
+        model.twin = twin.cloned();
+        model.recording = recording;
+    }
+
+    /// Whether a member may restart behind its last commit, because its log delivers the rest again. A host's own store
+    /// may be volatile, unless it serves as the testbed's local log.
+    fn may_replay(&self) -> bool {
+        self.synced_by_log || self.is_store_unused && !(self.local && self.uses_log())
+    }
+
+    /// Resets a member's model to the state from which it starts.
     pub(super) fn opened(
         &mut self,
         now: Duration,
@@ -26,8 +63,9 @@ impl Oracle {
     ) {
         if self.local {
             self.local_log_is_durable(now, stored.applied);
-            self.log.retain(|entry| entry.index <= stored.applied);
-            self.check_fact(now, member, clock, &Fact::Vanished { after: stored.applied });
+            let after = if self.may_replay() { self.agreed.applied } else { stored.applied };
+            self.log.retain(|entry| entry.index <= after);
+            self.check_fact(now, member, clock, &Fact::Vanished { after });
         }
         self.replay_recording(now, member);
         let model = self.members.entry(member).or_default();
@@ -147,7 +185,7 @@ impl Oracle {
                 if self.local {
                     self.local_log_is_durable(now, *applied);
                 }
-                if !self.synced_by_log {
+                if !self.may_replay() {
                     self.check_fact(now, member, clock, &Fact::Durable { applied: *applied });
                 }
             }

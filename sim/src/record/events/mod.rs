@@ -304,6 +304,18 @@ impl EventLog {
         self.push(&mut at, None, Body::Client { by, what, until: until.map(nanos) });
     }
 
+    /// Records the start of a member that has reported no state.
+    pub(crate) fn serving(&mut self, now: Duration, member: MemberId, words: &str) {
+        self.pass(now);
+        self.logged = Logged::default();
+        self.opened(&mut At {
+            now,
+            member: Some(member),
+            words: [words.to_owned()].into(),
+            ..At::default()
+        });
+    }
+
     /// Writes the violations that were found between events.
     pub(crate) fn violations(&mut self, now: Duration, oracle: &Oracle) {
         self.write_violations(At { now, ..At::default() }, self.written, oracle);

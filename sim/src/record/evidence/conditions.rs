@@ -58,9 +58,13 @@ impl Conditions {
                 let text = format!("member {member} is down");
                 self.set(event.now, Key::Down(member), Some(Condition(text, String::new())));
             }
-            (Kind::Opened { .. }, Some(member)) => self.set(event.now, Key::Down(member), None),
+            (Kind::Opened { .. }, Some(member)) => self.set_running(event.now, member),
             _ => {}
         }
+    }
+
+    pub(crate) fn set_running(&mut self, now: Duration, member: MemberId) {
+        self.set(now, Key::Down(member), None);
     }
 
     pub(crate) fn set_leaderless(&mut self, now: Duration, why: Option<Leaderless>) {

@@ -39,9 +39,7 @@ impl World {
 
     pub(super) fn time_is_up(&mut self) {
         self.check_expectations();
-        if !self.observers.oracle().uses_log() {
-            self.observers.oracle_mut().knows_no_log();
-        }
+        self.expect_log();
         if self.has_audit() { self.begin_audit() } else { self.check_overdue() }
     }
 
@@ -130,7 +128,7 @@ impl World {
     /// Fails the run if a log elects a leader long after the last fault. The modelled log is exempt, because the world
     /// holds its elections.
     pub(super) fn check_election(&mut self, leader: MemberId) {
-        if self.allows_faults() || self.scenario.log_name == PartName::MODELLED {
+        if self.allows_faults() || self.log.is_modelled() {
             return;
         }
         let bound = self.health.bounds().of(Promise::Election);

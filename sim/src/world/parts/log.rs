@@ -60,6 +60,15 @@ impl Log {
         self.consensus.modelled()
     }
 
+    pub(crate) fn is_modelled(&self) -> bool {
+        matches!(self.consensus, Consensus::Modelled(_))
+    }
+
+    /// Drops the scenario's log, which no member has started, to follow the host's own.
+    pub(crate) fn replace_by_own(&mut self) {
+        self.consensus = Consensus::Own(OwnLog::default());
+    }
+
     pub(crate) fn leader(&self) -> Option<MemberId> {
         self.consensus.leader()
     }

@@ -39,7 +39,7 @@ pub(crate) struct Observers {
 pub(crate) enum Unseen {
     /// The member's inputs and outputs.
     Inside,
-    /// The log's events, if the host uses no log.
+    /// The log's events, if neither the testbed's log nor the tap reports them.
     Log,
     /// A driver's handle.
     Handle,
@@ -194,6 +194,19 @@ impl Observers {
             events.client(now, name, what, &text, until);
         }
         self.add_logged(now, None, mark);
+    }
+
+    /// Shows that a member runs, although neither a store nor the tap has reported its start.
+    pub(crate) fn note_serving(&mut self, at: Duration, member: WithRole, is_restart: bool) {
+        let mark = self.recorder.trace().mark();
+        let words = "serves requests";
+        let line = Line { at, member: Some(member), kind: "boot", words: words.to_owned() };
+        self.recorder.show(line, if is_restart { Topic::Process } else { Topic::Routine }.into());
+        self.failures.conditions.set_running(at, member.0);
+        if let Some(events) = &mut self.events {
+            events.serving(at, member.0, words);
+        }
+        self.add_logged(at, Some(member), mark);
     }
 
     pub(crate) fn logs_events(&self) -> bool {

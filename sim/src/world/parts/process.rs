@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use lessor::{Digest, Instant, LogIndex, MemberInput};
+
 use crate::env::packet::Packet;
 
 #[derive(Default)]
@@ -21,6 +23,22 @@ pub(crate) struct Process {
     starved_until: Duration,
     /// The number of the last process that responded after it was killed, while it finished its current poll.
     late_responder: Option<u64>,
+    start: Start,
+    /// Whether this process or an earlier one has begun to serve requests.
+    has_served: bool,
+}
+
+/// What is known of the state from which a process has started its member.
+#[derive(Default)]
+pub(crate) enum Start {
+    #[default]
+    Unknown,
+    /// The testbed's store has loaded this state.
+    Loaded { applied: LogIndex, digest: Digest, id_salt: u64 },
+    /// The member is handling this input, after which the tap shows it for the first time.
+    FirstInput(Instant, Box<MemberInput>),
+    /// The oracle has the state, and follows the member through the tap.
+    Tapped,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -80,10 +98,24 @@ impl Process {
         self.number += 1;
         self.resigned = false;
         self.failure = None;
+        self.start = Start::Unknown;
+    }
+
+    pub(crate) fn start(&self) -> &Start {
+        &self.start
+    }
+
+    pub(crate) fn replace_start(&mut self, start: Start) -> Start {
+        std::mem::replace(&mut self.start, start)
     }
 
     pub(crate) fn serve(&mut self) {
         self.state = ProcessState::Up;
+        self.has_served = true;
+    }
+
+    pub(crate) fn has_served(&self) -> bool {
+        self.has_served
     }
 
     pub(crate) fn stop(&mut self, now: Duration) {

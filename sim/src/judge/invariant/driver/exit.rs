@@ -2,6 +2,8 @@
 //! If it uses the testbed's store, that store is the usual cause, and the violation is one of S4, or
 //! of S4b if the member cannot start.
 
+use twox_hash::XxHash3_128;
+
 use crate::env::disk::DiskFailures;
 use crate::judge::{Finding, Property, PropertyDef};
 
@@ -27,6 +29,17 @@ impl Exit<'_> {
         let property = if self.uses_store { Property::S4.into() } else { SPURIOUS_EXIT };
         let message = format!("the member failed on a healthy disk: {}", self.error);
         Err(Finding::new(property, message))
+    }
+
+    /// A hash of the error's words. It omits numbers and digests, which differ from seed to seed.
+    pub(crate) fn reason(&self) -> u32 {
+        let is_number = |word: &str| {
+            word.contains(|c: char| c.is_ascii_digit())
+                || word.len() >= 8 && word.chars().all(|c| c.is_ascii_hexdigit())
+        };
+        let words = self.error.split(|c: char| !c.is_alphanumeric());
+        let words = Vec::from_iter(words.filter(|word| !word.is_empty() && !is_number(word)));
+        (XxHash3_128::oneshot(words.join(" ").as_bytes()) >> 96) as u32
     }
 }
 
