@@ -48,6 +48,7 @@ pub struct Node {
     store: Arc<Mutex<dyn Backend>>,
     journal: Arc<Mutex<Journal>>,
     jobs_in_flight: usize,
+    is_stopping: bool,
 }
 
 impl Node {
@@ -65,31 +66,35 @@ impl Node {
         let consensus = Consensus::open(member, members, &records, replica.member().applied())?;
         let store = Arc::new(Mutex::new(store));
         let journal = Arc::new(Mutex::new(journal));
-        Ok(Self { replica, consensus, store, journal, jobs_in_flight: 0 })
+        Ok(Self { replica, consensus, store, journal, jobs_in_flight: 0, is_stopping: false })
     }
 
     pub fn observe(&mut self, now: Instant, observer: impl Observer + 'static) {
         self.replica.observe(now, observer);
     }
 
-    /// Takes all the events that have arrived, and does what is due. After an error, drop the node.
+    /// Takes all the events that have arrived, and does what is due. After an error, wait for the jobs in flight,
+    /// and drop the node.
     pub fn turn(&mut self, now: Instant, events: Vec<Event>) -> Result<Vec<Action>, Error> {
+        let mut actions = Vec::new();
         // Events go before the timer, because a renew may have arrived before its lease was due.
         for event in events {
-            self.handle_event(now, event)?;
+            actions.extend(self.handle_event(now, event)?);
         }
         self.consensus.handle_timeout(now);
         self.replica.handle_timeout(now);
-        let mut actions = Vec::new();
         loop {
             let action = if let Some(output) = self.replica.poll_output() {
                 self.handle_output(now, output)?
             } else if let Some(warning) = self.replica.poll_warning() {
                 Some(Action::Warn(warning))
-            } else if !self.replica.member().is_stopped()
-                && let Some(task) = self.consensus.poll_task()?
-            {
+            } else if self.replica.member().is_stopped() {
+                return Ok(actions);
+            } else if let Some(task) = self.consensus.poll_task()? {
                 self.handle_task(now, task)?
+            } else if self.is_stopping && self.replica.member().is_idle() {
+                self.replica.handle_input(now, MemberInput::Stop)?;
+                None
             } else {
                 return Ok(actions);
             };
@@ -107,14 +112,17 @@ impl Node {
         self.replica.member().is_stopped() && self.jobs_in_flight == 0
     }
 
-    fn handle_event(&mut self, now: Instant, event: Event) -> Result<(), Error> {
+    fn handle_event(&mut self, now: Instant, event: Event) -> Result<Option<Action>, Error> {
         match event {
+            Event::Request { ticket, .. } if self.is_stopping => {
+                return Ok(Some(Action::Respond(ticket, Err(RequestError::Stopped))));
+            }
             Event::Request { arrived, ticket, request } => {
                 self.replica.handle_input(arrived, MemberInput::Request { ticket, request })?;
             }
             Event::Cancel(ticket) => self.replica.handle_input(now, MemberInput::Forget(ticket))?,
             Event::Message(bytes) => self.consensus.handle_message(&bytes),
-            Event::Stop => self.replica.handle_input(now, MemberInput::Stop)?,
+            Event::Stop => self.is_stopping = true,
             Event::Done(done) => {
                 self.jobs_in_flight -= 1;
                 // After a failed write, only a restart can tell what the file holds.
@@ -128,7 +136,7 @@ impl Node {
                 }
             }
         }
-        Ok(())
+        Ok(None)
     }
 
     fn handle_output(&mut self, now: Instant, output: Output) -> Result<Option<Action>, Error> {

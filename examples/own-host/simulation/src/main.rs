@@ -13,7 +13,7 @@ use own_host::{Action, Disk, Event, Node, Store};
 use tokio::sync::{mpsc, oneshot};
 
 fn main() -> ExitCode {
-    let testbed = Testbed::new().backend("journal", |disk| Store::open(File(disk)));
+    let testbed = Testbed::new().backend("own-store", |disk| Store::open(File(disk)));
     lessor_sim::main(testbed.host("own-host", OwnHost))
 }
 
@@ -55,7 +55,9 @@ impl Host for OwnHost {
             }
             let cancelled = callers.extract_if(.., |_, caller| caller.is_closed());
             events.extend(cancelled.map(|(ticket, _)| Event::Cancel(ticket)));
-            for action in node.turn(runtime.now(), events)? {
+            let actions = node.turn(runtime.now(), events);
+            while actions.is_err() && jobs.next().await.is_some() {}
+            for action in actions? {
                 match action {
                     Action::Send(to, bytes) => network.send(to, bytes),
                     Action::Respond(ticket, answer) => {
