@@ -408,10 +408,6 @@ impl Oracle {
         self.is_store_unused = true;
     }
 
-    pub(crate) fn log_is_used(&mut self) {
-        self.is_log_unused = false;
-    }
-
     /// Declares that the host has its own log, whatever the scenario names. Only a standalone host may use its store as
     /// that log.
     pub(crate) fn log_is_tapped(&mut self) {

@@ -99,7 +99,8 @@ impl World {
     /// A member's driver starts its log.
     pub(crate) fn log_started(&mut self, member: MemberId, applied: LogIndex) {
         self.observers.reveal(Unseen::Log);
-        self.observers.oracle_mut().log_is_used();
+        let clock = self.clock(member).read(self.now());
+        self.observers.oracle_mut().log_started(self.run.now(), member, clock, applied);
         self.log.consensus_mut().stands(member, applied);
         self.with_modelled_log(|raft, now| raft.start(now, member, applied));
         self.bootstrap_log();

@@ -49,7 +49,40 @@ impl Oracle {
     /// Whether a member may restart behind its last commit, because its log delivers the rest again. A host's own store
     /// may be volatile, unless it serves as the testbed's local log.
     fn may_replay(&self) -> bool {
-        self.synced_by_log || self.is_store_unused && !(self.local && self.uses_log())
+        self.synced_by_log || self.is_store_unused && !self.is_own_store_local_log()
+    }
+
+    fn is_own_store_local_log(&self) -> bool {
+        self.is_store_unused && self.local && self.uses_log()
+    }
+
+    /// A member starts the testbed's log after the index `applied`.
+    pub(crate) fn log_started(
+        &mut self,
+        now: Duration,
+        member: MemberId,
+        clock: Instant,
+        applied: LogIndex,
+    ) {
+        self.is_log_unused = false;
+        // The log may deliver events before the tap shows what the host's own store has kept.
+        if self.is_own_store_local_log() {
+            self.truncate_local_log(now, member, clock, applied);
+        }
+    }
+
+    /// Drops the entries that a standalone member had not stored when its process ended.
+    fn truncate_local_log(
+        &mut self,
+        now: Duration,
+        member: MemberId,
+        clock: Instant,
+        stored: LogIndex,
+    ) {
+        self.local_log_is_durable(now, stored);
+        let after = if self.may_replay() { self.agreed.applied } else { stored };
+        self.log.retain(|entry| entry.index <= after);
+        self.check_fact(now, member, clock, &Fact::Vanished { after });
     }
 
     /// Resets a member's model to the state from which it starts.
@@ -61,11 +94,8 @@ impl Oracle {
         stored: &Stored,
         rotten: bool,
     ) {
-        if self.local {
-            self.local_log_is_durable(now, stored.applied);
-            let after = if self.may_replay() { self.agreed.applied } else { stored.applied };
-            self.log.retain(|entry| entry.index <= after);
-            self.check_fact(now, member, clock, &Fact::Vanished { after });
+        if self.local && !self.is_own_store_local_log() {
+            self.truncate_local_log(now, member, clock, stored.applied);
         }
         self.replay_recording(now, member);
         let model = self.members.entry(member).or_default();
