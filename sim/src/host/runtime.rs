@@ -85,7 +85,8 @@ impl Runtime for SimRuntime {
             let latency = shared.world().disk_latency(member);
             shared.time.sleep(latency).await;
             shared.world().blocked(member, process, false);
-            if has_failed {
+            // A later process never learns the result.
+            if has_failed && shared.world().process_number(member) == process {
                 shared.world().write_failed(member);
             }
             result
