@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::events::Detail;
 use super::report::Report;
-use crate::judge::{Event, Kind};
+use crate::judge::{Event, Kind, Topic};
 use crate::model::text::moment;
 use crate::scenario::seconds_or_span;
 
@@ -19,6 +19,8 @@ use crate::scenario::seconds_or_span;
 pub(crate) enum Breakpoint {
     /// Before the first deviation, violation or unmet expectation.
     Violation,
+    /// Before the event that a warning is about: a line of its client or a write, at this time.
+    Warning { at: Duration, client: String },
     /// Before the first line from this time on that contains the text.
     Line { from: Duration, text: String },
 }
@@ -56,10 +58,23 @@ impl Breakpoint {
 
     /// Finds the step in a replay, and describes it.
     pub(crate) fn locate(&self, report: &Report) -> Result<(Stop, String), String> {
-        let Self::Line { from, text } = self else {
-            let first = report.trace.failures().iter().min_by_key(|it| it.position.step);
-            let first = first.ok_or("the run does not fail; give the time of a trace line")?;
-            return Ok((first.position.stop, format!("the failure at {}", moment(first.at))));
+        let (from, text) = match self {
+            Self::Violation => {
+                let first = report.trace.failures().iter().min_by_key(|it| it.position.step);
+                let first = first.ok_or("the run does not fail; give the time of a trace line")?;
+                return Ok((first.position.stop, format!("the failure at {}", moment(first.at))));
+            }
+            Self::Warning { at, client } => {
+                let found = report.trace.annotated().find(|(line, note)| {
+                    line.at >= *at
+                        && (note.tag.topic == Topic::Write
+                            || note.tag.client.as_ref() == Some(client))
+                });
+                let (line, note) = found
+                    .ok_or("the trace lacks the warning's event; give the time of a trace line")?;
+                return Ok((note.position.stop, single_spaced(&line.to_string())));
+            }
+            Self::Line { from, text } => (from, text),
         };
         let mut lines = report.trace.annotated().filter(|(_, note)| note.position.step > 0);
         let found = lines.find_map(|(line, note)| {

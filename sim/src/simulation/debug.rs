@@ -13,6 +13,14 @@ impl Runner {
     pub(super) fn debug(&self, scenario: &Script, at: &Breakpoint) -> Result<(), Failure> {
         let refused = |why| Failure::other(format!("LESSOR_SIM_BREAK: {why}"));
         let outcome = self.execute(scenario, &Job::Locate(at.clone()), None)?;
+        if *at == Breakpoint::Violation
+            && !outcome.has_failed()
+            && let Some(warning) =
+                self.lasting(scenario, &outcome.summary.warnings)?.into_iter().next()
+        {
+            return self
+                .debug(scenario, &Breakpoint::Warning { at: warning.at, client: warning.client });
+        }
         let (stop, what) = outcome.located.expect("it was asked for").map_err(refused)?;
         // libtest would hide the output of `eprintln!` until the test ends.
         let _ = writeln!(std::io::stderr(), "stopping before {what}");

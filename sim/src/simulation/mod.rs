@@ -13,7 +13,6 @@ pub use self::failure::Failure;
 use self::invocation::Invocation;
 use self::isolation::Isolation;
 use self::job::Executor;
-use self::liveness::EARLY_EXIT;
 use self::runner::{Mode, Runner};
 use crate::generate::{Deployed, Plan};
 use crate::host::Testbed;
@@ -23,6 +22,7 @@ use crate::host::app::{
 };
 use crate::scenario::{PartName, Script};
 
+mod baseline;
 mod debug;
 mod failure;
 mod invocation;
@@ -31,6 +31,7 @@ mod job;
 mod liveness;
 mod reporting;
 mod runner;
+mod search;
 #[cfg(tokio_unstable)]
 mod self_test;
 
@@ -156,9 +157,17 @@ impl<S: Debug + Send + 'static> Simulation<S> {
     }
 
     /// Fails the test at a warning about a stuck client, and shrinks its seed. Only the simulations of `lessor-etcd-sim`
-    /// have such warnings.
+    /// have such warnings. Any test then also fails if no client works without faults. A warning whose evidence is
+    /// uncertain is only printed.
     pub fn deny_warnings(self) -> Self {
         Self { denies_warnings: true, ..self }
+    }
+
+    /// Allows clients to lose the keys with these prefixes, such as `"jobs/"`, without a warning. Use it for a lock that
+    /// a client rightly does not take again, because its work is done. Other keys still warn.
+    pub fn allow_lost_keys(mut self, prefixes: impl IntoIterator<Item: AsRef<[u8]>>) -> Self {
+        self.application.losable.extend(prefixes.into_iter().map(|it| it.as_ref().to_vec()));
+        self
     }
 
     /// Runs all seeds despite a failure, and reports the first seed that violates each invariant.
@@ -415,7 +424,7 @@ impl<S: Debug + Send + 'static> Simulation<S> {
             behaviours: self.behaviours,
             left_out: self.left_out,
         };
-        let kinds = [&deployed.kinds(), self.warnings, &[EARLY_EXIT]].concat();
+        let kinds = [&deployed.kinds(), self.warnings, &baseline::KINDS].concat();
         if let Some(unknown) = deployed.left_out.iter().find(|it| !kinds.contains(&it.as_str())) {
             return Err(Failure::other(format!(
                 "`leave_out` does not know {unknown:?}; use one of {}",

@@ -58,13 +58,13 @@ impl Runner {
             )));
         }
         for warning in &self.lasting(scenario, &outcome.summary.warnings)? {
-            if self.denies_warnings {
+            if self.denies(warning) {
                 return Ok(Some((
                     warning.kind.clone(),
                     self.explain(scenario, outcome, Ok(file.to_owned()), Some(warning))?,
                 )));
             }
-            self.warn_of_client(&format!("{}: {warning}", file.display()));
+            self.print_warning(&file.display().to_string(), warning, None);
         }
         if let Some(warning) = outcome.idle_faults.warning(&scenario.story) {
             warn(&format!("{}: {warning}", file.display()));

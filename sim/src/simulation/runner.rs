@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -11,15 +11,12 @@ use super::failure::Failure;
 use super::invocation::Invocation;
 use super::isolation::Isolation;
 use super::job::{Checks, Executor, Job, Outcome};
-use crate::campaign::pool;
 use crate::generate::{Deployed, Plan, Survey};
 use crate::model::harness::Record;
 use crate::scenario::Script;
-use crate::world::Warning;
+use crate::world::Severity;
 
 pub(super) const CHECK: Job = Job::Check { until: None, checks: Checks::All };
-/// One in this many passing seeds runs twice.
-const VERIFIED: u64 = 16;
 /// The default duration is at least this many TTLs, so that a fault can last up to two TTLs.
 const TTLS_PER_RUN: u32 = 6;
 /// A longer TTL does not lengthen the default duration.
@@ -69,8 +66,10 @@ pub(super) struct Totals {
     client_errors: BTreeMap<String, u64>,
     /// The sum of the trace hashes.
     hash: u128,
-    /// The warnings of each seed that has any. A longer run may still refute them.
-    pub(super) warnings: BTreeMap<u64, Vec<Warning>>,
+    /// The clients about which the test proves nothing.
+    pub(super) unjudged: BTreeSet<String>,
+    /// The kinds of the lasting warnings that were printed.
+    pub(super) printed: BTreeSet<(String, Severity)>,
     /// The clients whose own code has opened a connection.
     pub(super) connected: BTreeSet<String>,
     /// Whether a warning about a client was printed.
@@ -81,9 +80,6 @@ impl Totals {
     fn add(&mut self, outcome: &Outcome) {
         for (error, count) in &outcome.summary.errors {
             *self.client_errors.entry(error.clone()).or_default() += count;
-        }
-        if !outcome.summary.warnings.is_empty() {
-            self.warnings.insert(outcome.seed, outcome.summary.warnings.clone());
         }
         self.connected.extend(outcome.summary.connected.iter().cloned());
         let hash = u128::from_str_radix(&outcome.hash, 16).expect("it is hexadecimal");
@@ -104,28 +100,25 @@ impl Runner {
         let mut failures = self.replay_files()?;
         if failures.is_empty() || self.keeps_going {
             self.survey()?;
-            for outcome in self.search()? {
-                if failures.iter().all(|(known, _)| *known != outcome.fingerprint) {
-                    println!("seed {}: {}", outcome.seed, outcome.finding);
-                    outcome.failure_record().write().map_err(Failure::other)?;
-                    failures.push((outcome.fingerprint.clone(), self.report_seed(&outcome)?));
-                }
-            }
+            self.judge_baseline(&mut failures)?;
         }
         if failures.is_empty() || self.keeps_going {
-            let known = Vec::from_iter(failures.iter().map(|(kind, _)| kind.clone()));
-            failures.extend(self.report_warnings(&known)?);
+            self.search(&mut failures)?;
         }
         Failure::combine(failures.into_iter().map(|(_, failure)| failure).collect())?;
-        self.check_early_exits()?;
+        self.check_static_connections()?;
         self.check_vacuity()?;
         let Invocation { files, seeds, .. } = &self.invocation;
-        let Totals { client_errors, hash, has_warned, .. } = &*self.totals();
-        let verdict = if *has_warned { "passed with warnings" } else { "clean" };
-        println!("{verdict}: seeds {seeds:?}; saved scenarios: {}; hash {hash:032x}", files.len());
+        let Totals { client_errors, hash, has_warned, unjudged, .. } = &*self.totals();
         if let Some((error, count)) = client_errors.iter().max_by_key(|(_, count)| **count) {
             println!("most frequent client error ({count} times): {error}");
         }
+        let mut verdict = if *has_warned { "passed with warnings" } else { "clean" }.to_owned();
+        if !unjudged.is_empty() {
+            let names = Vec::from_iter(unjudged.iter().map(|name| format!("{name:?}")));
+            verdict += &format!(" (not judged: {})", names.join(", "));
+        }
+        println!("{verdict}: seeds {seeds:?}; saved scenarios: {}; hash {hash:032x}", files.len());
         let seeds = seeds.end - seeds.start;
         let record = if *has_warned { Record::Warned { seeds } } else { Record::Clean { seeds } };
         record.write().map_err(Failure::other)
@@ -153,8 +146,6 @@ impl Runner {
                 break;
             }
         }
-        // The warnings of saved scenarios are already reported, and no seed reproduces them.
-        self.totals().warnings.clear();
         Ok(failures)
     }
 
@@ -164,16 +155,8 @@ impl Runner {
         if seeds.is_empty() {
             return Ok(());
         }
-        let why = if self.is_exercised.as_ref().is_some_and(|flag| !flag.load(Ordering::Relaxed)) {
-            Some("no client ever reached `state` or `call`, so the invariants prove nothing")
-        } else if self.denies_warnings && self.windows().is_some_and(|it| !it.has_requests()) {
-            Some(
-                "no client ever sent a request to the members, so the lack of warnings proves nothing",
-            )
-        } else {
-            None
-        };
-        if let Some(why) = why {
+        if self.is_exercised.as_ref().is_some_and(|flag| !flag.load(Ordering::Relaxed)) {
+            let why = "no client ever reached `state` or `call`, so the invariants prove nothing";
             let first = self.scenario(seeds.start);
             let events = self.explanation(&first, &self.execute(&first, &CHECK, None)?)?.evidence;
             return Err(Failure::other(format!("{why}. The first seed:\n\n{events}")));
@@ -194,7 +177,7 @@ impl Runner {
         if !matches!(self.mode, Mode::Application) || self.invocation.seeds.is_empty() {
             return Ok(());
         }
-        self.surveyed = Some(self.run_survey()?);
+        self.surveyed = Some(self.run_survey(&self.deployed.survey().1)?);
         let ttls = Vec::from_iter(self.windows().into_iter().flat_map(Survey::ttls));
         let longest = ttls.iter().copied().rfind(|ttl| *ttl <= LONGEST_FOLLOWED_TTL);
         let needed = Duration::from_secs((longest.unwrap_or_default() * TTLS_PER_RUN).as_secs());
@@ -202,7 +185,7 @@ impl Runner {
             self.deployed.empty.duration = needed;
             // A client that keeps its connection in a static connects only in the first run.
             let connected = self.surveyed.take().map(|first| first.summary.connected);
-            let mut again = self.run_survey()?;
+            let mut again = self.run_survey(&self.deployed.survey().1)?;
             again.summary.connected.extend(connected.into_iter().flatten());
             self.surveyed = Some(again);
         }
@@ -217,17 +200,18 @@ impl Runner {
         Ok(())
     }
 
-    fn run_survey(&self) -> Result<Outcome, Failure> {
-        let (survey, scenario) = self.deployed.survey();
+    /// Runs a scenario, and records the windows that its clients reach.
+    pub(super) fn run_survey(&self, scenario: &Script) -> Result<Outcome, Failure> {
+        let (survey, _) = self.deployed.survey();
         // The survey run must not count as reaching a situation, so restore the flags afterwards.
         let flags = &self.executor.flags;
         let before = Vec::from_iter(flags.iter().map(|flag| flag.load(Ordering::Relaxed)));
-        let result = self.execute(&scenario, &Job::Survey(survey), None);
+        let result = self.execute(scenario, &Job::Survey(survey), None);
         flags.iter().zip(before).for_each(|(flag, was)| flag.store(was, Ordering::Relaxed));
         result
     }
 
-    fn windows(&self) -> Option<&Survey> {
+    pub(super) fn windows(&self) -> Option<&Survey> {
         self.surveyed.as_ref()?.survey.as_ref()
     }
 
@@ -264,30 +248,6 @@ impl Runner {
             scenario.duration = scenario.duration.max(ending.at * 3 / 2 + self.overtime);
         }
         Ok(scenario)
-    }
-
-    /// Returns the outcome of the lowest failing seed or, if the test keeps going, of every failing seed.
-    fn search(&self) -> Result<Vec<Outcome>, Failure> {
-        let seeds = &self.invocation.seeds;
-        let end = AtomicU64::new(seeds.end);
-        let failed = Mutex::new(BTreeMap::new());
-        pool::each(self.invocation.threads, |number| {
-            let seed = seeds.start.saturating_add(number);
-            if seed >= end.load(Ordering::Relaxed) {
-                return false;
-            }
-            let result = self.check(&self.scenario(seed), number % VERIFIED == 0);
-            if !result.as_ref().is_ok_and(|outcome| !outcome.has_failed()) {
-                if result.is_err() || !self.keeps_going {
-                    end.fetch_min(seed, Ordering::Relaxed);
-                }
-                let result = result.map(|outcome| Outcome { lines: Vec::new(), ..outcome });
-                failed.lock().expect("no holder panics").insert(seed, result);
-            }
-            true
-        });
-        let failed = failed.into_inner().expect("no holder panics").into_values();
-        failed.take(if self.keeps_going { usize::MAX } else { 1 }).collect()
     }
 
     /// Runs a scenario, and runs it again if `verifies` is set or it fails, to detect nondeterminism. In a test of an

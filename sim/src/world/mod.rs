@@ -53,8 +53,9 @@ mod tap;
 #[cfg(test)]
 mod tests;
 
-pub use self::clients::Warning;
+pub(crate) use self::clients::Life;
 pub(crate) use self::clients::{CallFault, Summary};
+pub use self::clients::{Severity, Warning};
 pub(crate) use self::operations::Restored;
 pub(crate) use self::parts::action::{ClientTask, HostAction};
 pub(crate) use self::parts::pipe::{Endpoint, Pipe, Readable, Route, Written};

@@ -24,6 +24,9 @@ mod servers;
 pub(super) mod survey;
 mod targeted;
 
+/// Elections take as long as in production, with a third of the heartbeats.
+const ELECTION_TICKS: u32 = 3;
+
 /// A test's description of its application and its cluster.
 pub(crate) struct Deployed {
     /// The cluster's shape, without faults.
@@ -51,6 +54,16 @@ impl Deployed {
         (survey, self.scenario(0, steps))
     }
 
+    /// Returns the scenario without faults.
+    pub(crate) fn baseline(&self) -> Script {
+        let mut scenario = self.scenario(0, vec![await_leader()]);
+        "no-faults".clone_into(&mut scenario.name);
+        "The run without faults. Commit this file: its test replays it first."
+            .clone_into(&mut scenario.story);
+        scenario.deployment.election_ticks = ELECTION_TICKS;
+        scenario
+    }
+
     /// Generates a scenario that tests the application, with faults aimed at the windows in the survey.
     pub(crate) fn targeted(&self, seed: u64, survey: &Survey) -> Script {
         let mut draw = Draw::stream(seed, "application/faults");
@@ -62,8 +75,7 @@ impl Deployed {
         Targeted { draw, survey, clients, limits, has_servers, has_connections, steps: &mut steps }
             .add_faults(seed);
         let mut scenario = self.scenario(seed, steps);
-        // Elections take as long as in production, with a third of the heartbeats.
-        scenario.deployment.election_ticks = 3;
+        scenario.deployment.election_ticks = ELECTION_TICKS;
         add_behaviours(&mut scenario, self.behaviours, self.limits().until);
         scenario.steps.retain(|step| !self.leaves_out(step));
         scenario

@@ -101,9 +101,11 @@ impl Survey {
         self.ttls.iter().copied()
     }
 
-    /// Whether any client has sent a request to the members.
-    pub(crate) fn has_requests(&self) -> bool {
-        self.reaches(ClientWindow::Request)
+    /// Whether this client has reached any of these windows.
+    pub(crate) fn has_seen(&self, client: &str, windows: &[ClientWindow]) -> bool {
+        self.sites
+            .iter()
+            .any(|site| windows.contains(&site.window) && site.clients.contains(client))
     }
 
     pub(super) fn sites(&self) -> &[Site] {

@@ -15,7 +15,7 @@ use lessor::knobs::Knob;
 
 use super::client::{Client, ClientError};
 use super::logging::LogFilter;
-use super::monitor::Monitor;
+use super::monitor::{Monitor, Scope};
 use super::net::ClientNetwork;
 use super::process::Process;
 use super::server::MachineProgram;
@@ -32,6 +32,8 @@ pub(crate) struct Application<S> {
     /// Wraps a member's store once more, and returns the server program that reads it.
     pub(crate) server: Option<Box<OpenServer<S>>>,
     pub(crate) monitor: Option<fn() -> Arc<dyn Monitor>>,
+    /// The prefixes of the keys that clients may lose without a warning.
+    pub(crate) losable: Vec<Vec<u8>>,
     /// The knobs of the host under test. Empty if the simulation tests only its clients.
     pub(crate) knobs: Vec<Knob>,
     pub(crate) options: ProcessOptions,
@@ -77,6 +79,7 @@ impl<S: Debug + Send + 'static> Application<S> {
             store: None,
             server: None,
             monitor: None,
+            losable: Vec::new(),
             knobs: Vec::new(),
             options: ProcessOptions::default(),
         }
@@ -134,6 +137,7 @@ impl<S: Debug + Send + 'static> AnyApplication for Application<S> {
         let state = Arc::new(RunState::new(value, conditions, self.is_exercised.clone()));
         let monitor = self.monitor.map(|new| new());
         let network = Arc::new(ClientNetwork::new(monitor.clone()));
+        let losable = self.losable.clone();
         let at_end = state.clone();
         let at_open = state.clone();
         let application = self.clone();
@@ -167,7 +171,9 @@ impl<S: Debug + Send + 'static> AnyApplication for Application<S> {
                 // A client may use the first half of the time after the faults to recover.
                 let faults_end = shared.world().faults_end();
                 let since = faults_end + shared.now().saturating_sub(faults_end) / 2;
-                let warnings = monitor.as_ref().map(|monitor| monitor.warnings(since));
+                let is_faultless = shared.world().is_faultless();
+                let scope = Scope { since, is_faultless, losable: &losable };
+                let warnings = monitor.as_ref().map(|monitor| monitor.warnings(&scope));
                 shared.world().summarise_clients(warnings.unwrap_or_default());
                 at_end.finish(shared);
             }),

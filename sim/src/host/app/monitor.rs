@@ -18,8 +18,23 @@ use crate::world::{Route, Warning};
 pub trait Monitor: Any + Send + Sync {
     /// Returns the decoder for a client's new connection to a member.
     fn decoder(self: Arc<Self>, connection: Connection) -> Box<dyn Decoder>;
-    /// Returns a warning for each client that has been stuck since this time or longer. Called at the end of the run.
-    fn warnings(&self, since: Duration) -> Vec<Warning>;
+    /// Compares each client with the cluster's state. Called at the end of the run.
+    fn warnings(&self, scope: &Scope<'_>) -> Vec<Warning>;
+}
+
+/// The kind of the warning about a client that returns before it can be judged.
+pub const EARLY_EXIT: &str = "early-exit";
+/// The kind of the warning about a client whose messages cannot be decoded.
+pub const OPAQUE_CLIENT: &str = "opaque-client";
+
+/// What a monitor warns of.
+pub struct Scope<'a> {
+    /// A difference counts if it arose before this time.
+    pub since: Duration,
+    /// Whether the run had no faults, so that nothing excuses a lost lease.
+    pub is_faultless: bool,
+    /// The prefixes of the keys that clients may lose.
+    pub losable: &'a [Vec<u8>],
 }
 
 /// A client's connection to a member.
@@ -135,6 +150,14 @@ impl Caller {
     #[must_use]
     pub fn is_alive(&self) -> bool {
         self.0.is_alive()
+    }
+
+    /// When this process returned `Ok`, if that has ended its client for good.
+    #[must_use]
+    pub fn returned_at(&self) -> Option<Duration> {
+        let clients = &self.0.shared.world().clients;
+        let is_last = clients[self.0.client].starts() == self.0.number;
+        clients.life(self.0.client, |life| life.returned_at).filter(|_| is_last)
     }
 
     /// The time since the start of the run.

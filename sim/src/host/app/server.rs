@@ -21,7 +21,9 @@ use tokio::sync::{Notify, Semaphore, mpsc};
 
 use super::Client;
 use super::addresses::{SERVER_PORT, split};
-pub use super::monitor::{Caller, Connection, Monitor, Note, NoteKind, Observation};
+pub use super::monitor::{
+    Caller, Connection, EARLY_EXIT, Monitor, Note, NoteKind, OPAQUE_CLIENT, Observation, Scope,
+};
 use super::net::{ClientNetwork, Origin};
 use super::process::Process;
 use super::supervisor::Responders;
@@ -33,8 +35,8 @@ pub use crate::host::socket::{ConnectionEnd, Decoder};
 use crate::host::{Shared, SimRuntime, lock};
 pub use crate::judge::KeyRange;
 pub use crate::scenario::behaviour::{Behaviour, Occurrence};
-pub use crate::world::Warning;
 use crate::world::World;
+pub use crate::world::{Severity, Warning};
 
 /// One run of a member's server program, on a tokio runtime that pauses and ends with the member.
 pub type Program = Box<dyn FnOnce(ServerSeat) -> BoxFuture<'static, ()> + Send>;

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use lessor::MemberId;
 use lessor::driver::proxy::Responder;
@@ -16,9 +15,6 @@ use super::{remote, stand_in};
 use crate::host::seat::Services;
 use crate::host::{Shared, lock};
 use crate::world::ClientTask;
-
-/// A `main` that returns within this time has given its tasks no chance to renew a lease, whose TTL is at least as long.
-const EARLY_EXIT: Duration = Duration::from_secs(1);
 
 pub(in crate::host) struct Supervisor {
     run: Run,
@@ -124,13 +120,10 @@ impl Supervisor {
         let own = process.clone();
         let client = process.client;
         process.start(async move || {
-            let start = own.shared.now();
             let error = main(own.clone(), handle).await.err().map(|error| error.to_string());
-            if error.is_none()
-                && own.shared.now() < start + EARLY_EXIT
-                && let Some(place) = own.sandbox.as_ref().and_then(|it| it.any_task())
-            {
-                own.shared.world().client_abandons_task(client, place);
+            if error.is_none() {
+                let task = own.sandbox.as_ref().and_then(|it| it.any_task());
+                own.shared.world().clients.life(client, |life| life.abandoned_task = task);
             }
             own.shared.update(|world| world.client_exits(client, error.as_deref()));
         });

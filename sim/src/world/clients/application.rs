@@ -62,8 +62,8 @@ impl World {
         let restarts = error.is_some() || self.clients[client].process() == Process::Stopping;
         let topic = if restarts { Topic::ClientProcess } else { Topic::Routine };
         self.client_note_about(client, "process", &text, topic.into());
-        if let Some(error) = error.filter(|_| !self.has_ended()) {
-            self.clients.count_error(error);
+        if !self.has_ended() {
+            self.clients.count_exit(self.now(), client, error);
         }
         self.end_client(client, false, restarts.then_some(RESTART_DELAY));
     }
@@ -144,6 +144,10 @@ impl World {
                     0 => "starts".to_owned(),
                     lost => format!("starts; unsynced writes lost: {lost}"),
                 };
+                self.clients.life(client, |life| {
+                    life.last_start = self.now();
+                    life.returned_at = None;
+                });
                 let is_restart = self.clients[client].starts() > 1;
                 let topic = if is_restart { Topic::ClientProcess } else { Topic::Routine };
                 self.client_note_about(client, "process", &text, topic.into());

@@ -27,8 +27,8 @@ pub(crate) use self::client::CallFault;
 use self::client::Client;
 use self::locks::Locks;
 pub(super) use self::recipes::Recipes;
-pub(crate) use self::summary::Summary;
-pub use self::summary::Warning;
+pub(crate) use self::summary::{Life, Summary};
+pub use self::summary::{Severity, Warning};
 use crate::generate::Survey;
 use crate::generate::draw::Draw;
 use crate::model::text::name_of_request;
@@ -105,12 +105,24 @@ impl Clients {
         self.all.iter().filter(|client| client.is_up()).count()
     }
 
-    fn count_error(&self, error: &str) {
+    /// Reads or updates the record of a client's processes.
+    pub(crate) fn life<T>(&self, client: usize, access: impl FnOnce(&mut Life) -> T) -> T {
         let mut summary = self.summary.lock().unwrap_or_else(PoisonError::into_inner);
-        *summary
-            .errors
-            .entry(shortened(&error.replace(char::is_control, " "), 400))
-            .or_default() += 1;
+        access(summary.lives.entry(self.names[client].clone()).or_default())
+    }
+
+    fn count_exit(&self, now: Duration, client: usize, error: Option<&str>) {
+        let Some(error) = error else {
+            return self.life(client, |life| life.returned_at = Some(now));
+        };
+        let error = shortened(&error.replace(char::is_control, " "), 400);
+        self.life(client, |life| {
+            life.failures += 1;
+            life.last_error.clone_from(&error);
+            life.longest_failed = life.longest_failed.max(now - life.last_start);
+        });
+        let mut summary = self.summary.lock().unwrap_or_else(PoisonError::into_inner);
+        *summary.errors.entry(error).or_default() += 1;
     }
 
     /// Whether the run must go on, because the final conditions have not been checked. A busy client can delay that check.

@@ -11,11 +11,20 @@ use crate::judge::{Finding, Subject, Topic};
 use crate::record::tag::Tag;
 use crate::record::trace::Line;
 use crate::scenario::client_fault::ClientWindow;
+use crate::scenario::operation::Workload;
 use crate::world::World;
 
 impl World {
     pub(crate) fn faults_end(&self) -> Duration {
         self.scenario.ending.as_ref().map_or(self.scenario.duration, |ending| ending.at)
+    }
+
+    /// Whether the scenario does nothing but start the clients.
+    pub(crate) fn is_faultless(&self) -> bool {
+        self.scenario
+            .steps
+            .iter()
+            .all(|step| step.action.workload() == Some(&Workload::AwaitLeader {}))
     }
 
     pub(crate) fn client_waits(&mut self, client: usize, lock: &Item) {
@@ -95,15 +104,10 @@ impl World {
         }
     }
 
-    /// A client's `main` has returned `Ok` right after its start, and so ends the task that was spawned at this place.
-    pub(crate) fn client_abandons_task(&mut self, client: usize, place: String) {
-        let mut summary = self.clients.summary.lock().unwrap_or_else(PoisonError::into_inner);
-        summary.abandoned.insert(self.clients.name(client).to_owned(), place);
-    }
-
     /// Shows a change of the application's data, in the terms of its server.
     pub(crate) fn note_write_applied(&mut self, words: String, tag: Tag) {
         if !self.has_ended() {
+            self.observers.recorder_mut().trace_mut().steps.advance();
             let line = Line { at: self.now(), member: None, kind: "write", words };
             self.observers.recorder_mut().record_tagged(line, tag);
         }

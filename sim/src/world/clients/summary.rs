@@ -1,6 +1,7 @@
 //! What a run has found out about an application's clients, besides its verdict.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -15,8 +16,22 @@ pub(crate) struct Summary {
     pub(crate) connected: BTreeSet<String>,
     /// The clients that have opened none since their last start.
     pub(crate) unconnected: BTreeSet<String>,
-    /// The clients that have returned right after their start, each with the place of a task that has ended with it.
-    pub(crate) abandoned: BTreeMap<String, String>,
+    /// How the processes of each client have ended.
+    pub(crate) lives: BTreeMap<String, Life>,
+}
+
+/// The processes of one client.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Life {
+    pub(crate) last_start: Duration,
+    pub(crate) failures: u64,
+    pub(crate) last_error: String,
+    /// The longest time from a start to a failure.
+    pub(crate) longest_failed: Duration,
+    /// When the last process returned `Ok`.
+    pub(crate) returned_at: Option<Duration>,
+    /// Where a task was spawned that has ended with that return.
+    pub(crate) abandoned_task: Option<String>,
 }
 
 /// A warning that a running client is stuck at the end of a run. Detecting that needs no invariant.
@@ -28,11 +43,26 @@ pub struct Warning {
     pub client: String,
     /// What the client does, as the rest of a sentence after its name.
     pub text: String,
+    /// When the event happened that the warning is about.
+    pub at: Duration,
+    /// What follows from the warning.
+    pub severity: Severity,
+}
+
+/// What follows from a [`Warning`], the gravest first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Severity {
+    /// It fails a test that denies warnings.
+    Deniable,
+    /// A correct program can look the same, so it is only printed.
+    Uncertain,
+    /// The client cannot be judged, which the test's last line says.
+    Unjudged,
 }
 
 impl std::fmt::Display for Warning {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { kind, client, text } = self;
+        let Self { kind, client, text, .. } = self;
         write!(f, "client {client:?} {text} ({kind})")
     }
 }

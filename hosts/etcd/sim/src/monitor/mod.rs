@@ -2,7 +2,7 @@
 //! believes, and warns where that differs from etcd's state at the end.
 
 use std::any::Any;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use futures_util::{StreamExt as _, stream};
 use lessor_etcd::Node;
 use lessor_etcd::proto::etcdserverpb::watch_request::RequestUnion;
 use lessor_etcd::proto::etcdserverpb::{WatchCreateRequest, WatchRequest};
-use lessor_sim::server::{Caller, Connection, Decoder, Machine, Monitor, Warning};
+use lessor_sim::server::{Caller, Connection, Decoder, Machine, Monitor, Scope, Warning};
 
 use self::calls::Calls;
 use self::history::History;
@@ -20,9 +20,11 @@ use self::warnings::Comparison;
 pub(crate) use self::warnings::WARNINGS;
 
 mod calls;
+mod faultless;
 mod history;
 mod http2;
 mod record;
+mod replacement;
 mod warnings;
 
 #[derive(Default)]
@@ -72,7 +74,6 @@ impl EtcdMonitor {
 impl Monitor for EtcdMonitor {
     fn decoder(self: Arc<Self>, connection: Connection) -> Box<dyn Decoder> {
         let mut processes = lock(&self.processes);
-        processes.retain(|_, it| it.caller.is_alive());
         let caller = connection.caller.clone();
         let followed = processes
             .entry(caller.id())
@@ -80,25 +81,36 @@ impl Monitor for EtcdMonitor {
         Box::new(Http2Decoder::new(Calls::new(connection, followed.record.clone())))
     }
 
-    fn warnings(&self, since: Duration) -> Vec<Warning> {
+    fn warnings(&self, scope: &Scope<'_>) -> Vec<Warning> {
         let history = lock(&self.history);
         let processes = lock(&self.processes);
-        let running = processes.values().filter(|it| it.caller.is_alive());
-        let running =
-            Vec::from_iter(running.map(|it| (&it.caller, it.caller.name(), lock(&it.record))));
+        let all = Vec::from_iter(
+            processes.values().map(|it| (&it.caller, it.caller.name(), lock(&it.record))),
+        );
         let mut warnings = Vec::new();
-        for (caller, name, record) in running.iter().filter(|(_, _, record)| !record.is_opaque) {
-            let others = running.iter().filter(|(_, other, _)| other != name);
+        for (caller, name, record) in all.iter().filter(|it| scope.is_faultless || it.0.is_alive())
+        {
+            let others = all.iter().filter(|(caller, other, _)| caller.is_alive() && other != name);
             let others = others.map(|(_, name, record)| (name.as_str(), &**record)).collect();
-            let comparison =
-                Comparison { record, history: &history, others, since, now: caller.elapsed() };
-            let warning = |(kind, text): (&str, _)| Warning {
-                kind: kind.to_owned(),
-                client: name.clone(),
-                text,
+            let comparison = Comparison {
+                caller,
+                record,
+                history: &history,
+                others,
+                scope,
+                now: caller.elapsed(),
             };
-            warnings.extend(comparison.warnings().into_iter().map(warning));
+            if caller.is_alive() && !record.is_opaque {
+                warnings.extend(comparison.differences());
+            }
+            if scope.is_faultless {
+                warnings.extend(comparison.faultless());
+            }
         }
+        // A client keeps its gravest warning of each kind.
+        warnings.sort_by_key(|it| (it.severity, WARNINGS.iter().position(|kind| *kind == it.kind)));
+        let mut seen = BTreeSet::new();
+        warnings.retain(|it| seen.insert((it.client.clone(), it.kind.clone())));
         warnings
     }
 }

@@ -1,16 +1,19 @@
 //! The differences between a process's [record](super::record) and etcd's state.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use lessor_etcd::proto::mvccpb::event::EventType;
+use lessor_sim::server::{Caller, Scope, Severity, Warning};
 
 use super::CallId;
 use super::history::{History, Write};
 use super::record::{Call, Hold, KeyRange, Lease, Record, Renewal};
+use super::replacement::replaced;
 use crate::describe;
 
 const TAKEN_KEY: &str = "taken-key";
-const UNRENEWED_LEASE: &str = "unrenewed-lease";
+pub(super) const UNRENEWED_LEASE: &str = "unrenewed-lease";
 const DEAD_LEASE: &str = "dead-lease";
 const LOST_KEY: &str = "lost-key";
 const MISSED_WRITE: &str = "missed-write";
@@ -22,44 +25,78 @@ pub(crate) const WARNINGS: [&str; 6] =
 
 /// Compares one process with the truth at the end of a run.
 pub(super) struct Comparison<'a> {
+    pub(super) caller: &'a Caller,
     pub(super) record: &'a Record,
     pub(super) history: &'a History,
     /// The other running processes, with their clients' names.
     pub(super) others: Vec<(&'a str, &'a Record)>,
-    /// A difference counts if it arose before this time.
-    pub(super) since: Duration,
+    pub(super) scope: &'a Scope<'a>,
     pub(super) now: Duration,
 }
 
 impl Comparison<'_> {
-    /// Returns the kind and the text of the first difference of each kind.
-    pub(super) fn warnings(&self) -> Vec<(&'static str, String)> {
-        let holds = self.record.holds.iter().filter_map(|(key, hold)| self.false_hold(key, hold));
-        let others = [
-            self.dead_lease().map(|text| (DEAD_LEASE, text)),
-            self.missed_write().map(|text| (MISSED_WRITE, text)),
-            self.dead_connection().map(|text| (DEAD_CONNECTION, text)),
-        ];
-        let mut all = Vec::from_iter(holds.chain(others.into_iter().flatten()));
-        all.sort_by_key(|(kind, _)| WARNINGS.iter().position(|it| it == kind));
-        all.dedup_by_key(|(kind, _)| *kind);
-        all
+    pub(super) fn differences(&self) -> Vec<Warning> {
+        let Record { holds, leases, superseded, .. } = self.record;
+        let lost = Vec::from_iter(
+            holds
+                .iter()
+                .filter_map(|(key, hold)| Some((key, hold, self.unexcused_loss(key, hold)?))),
+        );
+        let ended = lost.iter().map(|(key, hold, _)| (&hold.lease, *key)).chain(superseded);
+        let ended = ended.filter(|(id, _)| leases.get(**id).is_some_and(|it| self.is_missed(it)));
+        let replaced = replaced(leases, ended.map(|(id, key)| (*id, &key[..])));
+        let holds =
+            lost.iter().map(|(key, hold, loss)| self.false_hold(key, hold, loss, &replaced));
+        holds
+            .chain([self.dead_lease(), self.missed_write(), self.dead_connection()])
+            .flatten()
+            .collect()
+    }
+
+    pub(super) fn warning(&self, kind: &str, at: Duration, text: String) -> Warning {
+        Warning {
+            kind: kind.to_owned(),
+            client: self.caller.name(),
+            text,
+            at,
+            severity: Severity::Deniable,
+        }
+    }
+
+    pub(super) fn may_lose(&self, key: &[u8]) -> bool {
+        self.scope.losable.iter().any(|prefix| key.starts_with(prefix))
+    }
+
+    /// The write that has taken a key from the process, unless the test allows that, or the process knows of its
+    /// successor and so is a standby.
+    pub(super) fn unexcused_loss(&self, key: &[u8], hold: &Hold) -> Option<&Write> {
+        let loss = self
+            .loss(key, hold.lease)
+            .filter(|loss| loss.at < self.scope.since && !self.may_lose(key))?;
+        let is_told = self.record.seen.revision_of(key) >= loss.revision;
+        (!is_told || !self.has_successor(key, hold, loss)).then_some(loss)
+    }
+
+    /// Whether a lease has ended while the process was trying to renew it.
+    fn is_missed(&self, lease: &Lease) -> bool {
+        lease.renewal != Renewal::Settled && self.now >= lease.renewed_until
     }
 
     /// The process believes that it holds a key that is not its own.
-    fn false_hold(&self, key: &[u8], hold: &Hold) -> Option<(&'static str, String)> {
+    fn false_hold(
+        &self,
+        key: &[u8],
+        hold: &Hold,
+        loss: &Write,
+        replaced: &BTreeSet<i64>,
+    ) -> Option<Warning> {
         let Record { leases, seen, .. } = self.record;
         let id = hold.lease;
         let lease = leases.get(id)?;
-        let loss = self.loss(key, id).filter(|loss| loss.at < self.since)?;
         let is_told = seen.revision_of(key) >= loss.revision;
         let is_renewed = self.now < lease.renewed_until;
-        let is_wanted =
-            lease.renewal != Renewal::Settled && !is_renewed && !leases.is_replaced(lease);
-        // A process that knows of its successor is a standby.
-        if is_told && self.has_successor(key, hold, loss) {
-            return None;
-        }
+        let is_wanted = self.is_missed(lease) && !replaced.contains(&id);
+        let has_later_lease = leases.later_than(lease).next().is_some();
         let subject = match &hold.queue {
             Some(name) => format!("its key in {}", describe::key(name)),
             None => format!("the key {}", describe::key(key)),
@@ -76,15 +113,25 @@ impl Comparison<'_> {
                  the key has one owner. Write it in a transaction that requires it to be absent, or watch it",
                 loss.lease
             );
-            return (is_renewed || is_wanted).then_some((TAKEN_KEY, text));
+            return (is_renewed || is_wanted && !has_later_lease)
+                .then(|| self.warning(TAKEN_KEY, at, text));
         }
         let is_won_late = hold.queue.is_some() && at <= hold.told_at;
         if is_wanted && lease.alive_at <= at || is_renewed && is_won_late && !is_told {
+            let sequel = if has_later_lease {
+                "Each of its new leases has replaced another one"
+            } else {
+                "It has put no key under a new lease"
+            };
             let text = format!(
-                "has lost {subject} with lease {id} at {at:.1?}{rival}. It has put no key under a new lease, and this \
-                 assumes that it still needs one. Grant a lease and put the key again, or exit"
+                "has lost {subject} with lease {id} at {at:.1?}{rival}. {sequel}, and this assumes that it still needs \
+                 the key. Grant a lease and put the key again, or exit. If its work is done, {}",
+                how_to_allow(key)
             );
-            Some((LOST_KEY, text))
+            // A process may go on with fewer leases than it had. Only a second holder shows that this one matters.
+            let is_uncertain = is_wanted && has_later_lease && self.rival(key, hold).is_none();
+            let severity = if is_uncertain { Severity::Uncertain } else { Severity::Deniable };
+            Some(Warning { severity, ..self.warning(LOST_KEY, at, text) })
         } else if lease.renewal != Renewal::Settled || is_renewed || is_told {
             None
         } else if is_won_late && lease.checked_at < hold.told_at {
@@ -93,13 +140,13 @@ impl Comparison<'_> {
                  waiting, and check it after the win",
                 hold.told_at
             );
-            Some((UNRENEWED_LEASE, text))
+            Some(self.warning(UNRENEWED_LEASE, hold.told_at, text))
         } else {
             let text = format!(
                 "holds a keep-alive stream for lease {id} open, but sends no renew on it, and so has lost {subject} at \
                  {at:.1?}{rival}. The stream does not renew by itself: call `keep_alive` in a loop"
             );
-            self.has_idle_stream(lease).then_some((UNRENEWED_LEASE, text))
+            self.has_idle_stream(lease).then(|| self.warning(UNRENEWED_LEASE, at, text))
         }
     }
 
@@ -146,29 +193,31 @@ impl Comparison<'_> {
     }
 
     /// The process renews a lease that has expired.
-    fn dead_lease(&self) -> Option<String> {
+    fn dead_lease(&self) -> Option<Warning> {
         self.record.leases.iter().find_map(|(id, lease)| {
             let Renewal::Expired(count @ 2.., last) = lease.renewal else { return None };
             let is_busy = self.record.retries.is_busy("LeaseKeepAlive");
             let pace = if is_busy { ", in a busy loop without a pause" } else { "" };
-            (last >= self.since).then(|| {
-                format!(
+            let at = lease.expiry_told_at?;
+(last >= self.scope.since).then(|| {
+                let text = format!(
                     "has renewed lease {id} {count} times after a response with TTL 0{pace}. That means it has expired, \
                      so grant a new one"
-                )
+                );
+self.warning(DEAD_LEASE, at, text)
             })
         })
     }
 
     /// The process has not been told of a write that it expects from a watch.
-    fn missed_write(&self) -> Option<String> {
+    fn missed_write(&self) -> Option<Warning> {
         let Record { seen, watches, .. } = self.record;
         self.history.by_key().find_map(|(key, writes)| {
             let own = writes.iter().map(|it| it.revision).rfind(|it| seen.has_written(*it));
             let known = seen.revision_of(key).max(own.unwrap_or_default());
-            writes.iter().filter(|it| it.revision > known && it.at < self.since).find_map(|write| {
+            writes.iter().filter(|it| it.revision > known && it.at < self.scope.since).find_map(|write| {
                 let range = watches.expecting(key, write)?;
-                Some(format!(
+                let text = format!(
                     "watches {}, but the {} of {} at revision {} has reached it by neither an event nor a read. This \
                      assumes that it relies on the watch, and does not reload on demand. Resume a watch after its last \
                      event, and read the range again if that is compacted",
@@ -176,23 +225,38 @@ impl Comparison<'_> {
                     write.kind.as_str_name().to_lowercase(),
                     describe::key(key),
                     write.revision
-                ))
+                );
+                Some(self.warning(MISSED_WRITE, write.at, text))
             })
         })
     }
 
     /// The process waits on a connection that carries nothing more.
-    fn dead_connection(&self) -> Option<String> {
+    fn dead_connection(&self) -> Option<Warning> {
         let is_stuck = |(id, call): &(&CallId, &Call)| {
-            call.sent_at < self.since && self.record.is_waiting(**id) && !call.connection.is_open()
+            call.sent_at < self.scope.since
+                && self.record.is_waiting(**id)
+                && !call.connection.is_open()
         };
-        let (_, Call { connection, method, last_request, .. }) =
+        let (_, Call { connection, method, last_request, sent_at, .. }) =
             self.record.calls.iter().find(is_stuck)?;
         let call = format!("{method} {}", describe::request(method, last_request).text);
-        Some(format!(
+        let text = format!(
             "waits for `{}` on a dead connection to member-{}. Set `with_keep_alive` or `with_tcp_keepalive`, or give the call a timeout",
             call.trim_end(),
             connection.member
-        ))
+        );
+        Some(self.warning(DEAD_CONNECTION, *sent_at, text))
     }
+}
+
+/// Advises how to allow the loss of a key and its siblings.
+pub(super) fn how_to_allow(key: &[u8]) -> String {
+    let last_slash = key.iter().rposition(|byte| *byte == b'/').filter(|position| *position > 0);
+    let prefix = last_slash.map_or(key, |position| &key[..=position]);
+    let literal = match str::from_utf8(prefix) {
+        Ok(text) => format!("{text:?}"),
+        Err(_) => format!("b\"{}\"", prefix.escape_ascii()),
+    };
+    format!("add `.allow_lost_keys([{literal}])` to the simulation")
 }

@@ -16,6 +16,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::holders::{grant, put_if_absent};
 use crate::mistakes::{SECOND, etcd};
+use crate::printed::assert_clean;
 
 type Etcd = etcd_client::Client;
 
@@ -267,7 +268,7 @@ async fn write_expiring(etcd: &mut Etcd) -> Result<(), ClientError> {
 
 #[test]
 fn generated_clients_cause_no_warning() {
-    etcd_simulation(|| ())
+    let simulation = etcd_simulation(|| ())
         .clients(["a", "b", "c"], async |client| {
             let etcd = etcd(&client).await?;
             let count = 1 + client.handle().executor().random() % 3;
@@ -278,6 +279,6 @@ fn generated_clients_cause_no_warning() {
         })
         .deny_warnings()
         .keep_going()
-        .seeds(0..24)
-        .run();
+        .seeds(0..24);
+    assert_clean(|| simulation.run());
 }

@@ -12,6 +12,7 @@ use lessor_sim::ClientError;
 use tokio::time::sleep;
 
 use crate::mistakes::{SECOND, etcd};
+use crate::printed::{assert_clean, assert_prints};
 use crate::warnings::{NO_FAULT, PAUSE, assert_quiet, assert_warns, replay};
 
 type Etcd = etcd_client::Client;
@@ -20,7 +21,7 @@ pub(crate) async fn grant(etcd: &mut Etcd) -> Result<i64, Error> {
     Ok(etcd.lease_grant(5, None).await?.id())
 }
 
-async fn put(etcd: &mut Etcd, key: &str, lease: i64) -> Result<(), Error> {
+pub(crate) async fn put(etcd: &mut Etcd, key: &str, lease: i64) -> Result<(), Error> {
     etcd.put(key, "", Some(PutOptions::new().with_lease(lease))).await.map(drop)
 }
 
@@ -38,7 +39,7 @@ pub(crate) async fn put_if_absent(
 }
 
 /// Returns at the first renew that fails.
-async fn renew(mut etcd: Etcd, lease: i64) {
+pub(crate) async fn renew(mut etcd: Etcd, lease: i64) {
     while etcd.lease_keep_alive(lease).await.is_ok() {
         sleep(SECOND).await;
     }
@@ -109,6 +110,62 @@ fn leader_outlives_its_renewing_task() {
     let asks =
         succession(Ballot::Campaign, async |etcd| Ok(etcd.leader("leader").await.map(drop)?));
     assert_quiet(asks, PAUSE);
+}
+
+/// Keeps a key registered, whose name may depend on its lease.
+async fn register(mut etcd: Etcd, key: fn(i64) -> String) -> Result<(), Error> {
+    loop {
+        let lease = grant(&mut etcd).await?;
+        put(&mut etcd, &key(lease), lease).await?;
+        renew(etcd.clone(), lease).await;
+    }
+}
+
+#[test]
+fn new_lease_replaces_only_one() {
+    let by_lease: fn(i64) -> String = |lease| format!("services/{lease}");
+    let leader = |key, names: &[&str], campaigns: u32| {
+        etcd_simulation(|| ()).clients(names.iter().copied(), async move |client| {
+            let mut etcd = etcd(&client).await?;
+            if client.name() == "a" {
+                tokio::spawn(register(etcd.clone(), key));
+            } else {
+                sleep(2 * SECOND).await;
+            }
+            for _ in 0..campaigns {
+                lead(&mut etcd, Ballot::Campaign).await?.await?;
+            }
+            pending().await
+        })
+    };
+    assert_clean(|| assert_quiet(leader(by_lease, &["a", "b"], 2), PAUSE));
+    // Without a second holder, the process may just need fewer leases.
+    assert_prints(&["its key in leader", "(lost-key)"], || {
+        assert_quiet(leader(by_lease, &["a"], 1), PAUSE)
+    });
+    for key in [by_lease, |_| "services/a".to_owned()] {
+        assert_warns(leader(key, &["a", "b"], 1), PAUSE, "lost-key", "its key in leader");
+    }
+}
+
+#[test]
+fn allowed_prefix_spares_only_its_keys() {
+    let worker = |keys: &'static [&str]| {
+        etcd_simulation(|| ()).client("a", async move |client| {
+            let mut etcd = etcd(&client).await?;
+            let lease = grant(&mut etcd).await?;
+            for key in keys {
+                put(&mut etcd, key, lease).await?;
+            }
+            renew(etcd.clone(), lease).await;
+            etcd.get("done/7", None).await?;
+            pending().await
+        })
+    };
+    assert_clean(|| assert_quiet(worker(&["jobs/7"]).allow_lost_keys(["jobs/"]), PAUSE));
+    assert_warns(worker(&["jobs/7"]), PAUSE, "lost-key", r#"`.allow_lost_keys(["jobs/"])`"#);
+    let both = worker(&["jobs/7", "service"]).allow_lost_keys(["jobs/"]);
+    assert_warns(both, PAUSE, "lost-key", "has lost the key service");
 }
 
 #[test]

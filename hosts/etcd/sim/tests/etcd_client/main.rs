@@ -7,6 +7,7 @@
 // The example is a workspace of its own. Including its files lets it share this build.
 extern crate self as discovery;
 
+mod baseline;
 mod correct;
 #[path = "../../../../../examples/discovery/tests/discovery.rs"]
 mod example;
@@ -15,6 +16,7 @@ mod holders;
 mod library;
 mod mistakes;
 mod on_etcd;
+mod printed;
 mod reports;
 mod warnings;
 

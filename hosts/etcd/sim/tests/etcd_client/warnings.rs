@@ -10,6 +10,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::holders::{grant, put_if_absent};
 use crate::mistakes::{SECOND, etcd};
+use crate::printed::{assert_clean, assert_prints, assert_prints_with};
 
 pub(crate) const NO_FAULT: &str = "await-leader = {}";
 pub(crate) const PAUSE: &str = "client = { client = 'a', action = 'pause', lasts = '9s' }";
@@ -23,12 +24,15 @@ pub(crate) fn replay<S: std::fmt::Debug + Send + 'static>(
     fault: &str,
 ) -> Result<(), Failure> {
     let directory = tempfile::tempdir().unwrap();
-    let scenario = format!(
+    std::fs::write(directory.path().join("fault.toml"), scenario(fault)).unwrap();
+    simulation.seeds(0..0).regressions(directory.path()).try_run()
+}
+
+fn scenario(fault: &str) -> String {
+    format!(
         "schema = 3\nmembers = 1\nduration = '30s'\nstore = 'application'\n[log]\nname = 'raft'\n\
          [ending]\nat = '20s'\n[[step]]\nat = '0s'\nawait-leader = {{}}\n[[step]]\nat = '5s'\n{fault}\n"
-    );
-    std::fs::write(directory.path().join("fault.toml"), scenario).unwrap();
-    simulation.seeds(0..0).regressions(directory.path()).try_run()
+    )
 }
 
 #[track_caller]
@@ -111,21 +115,45 @@ fn lost_key() {
 
 #[test]
 fn warning_fails_only_if_denied() {
-    replay(service(OnExpiry::GiveUp, u32::MAX), PAUSE).unwrap();
-    assert_quiet(service(OnExpiry::GiveUp, u32::MAX).leave_out(["lost-key"]), PAUSE);
+    let gives_up = || service(OnExpiry::GiveUp, u32::MAX);
+    assert_prints(&["(lost-key)", "passed with warnings: seeds"], || {
+        replay(gives_up(), PAUSE).unwrap()
+    });
+    assert_clean(|| assert_quiet(gives_up().leave_out(["lost-key"]), PAUSE));
 }
 
-/// The test runs the one above in a process of its own, to read what that prints.
 #[test]
-fn summary_counts_warning_of_saved_scenario() {
-    let output = std::process::Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "--nocapture", "warnings::warning_fails_only_if_denied"])
-        .output()
-        .unwrap();
-    let text = String::from_utf8_lossy(&output.stdout);
-    let verdicts = Vec::from_iter(text.lines().filter_map(|line| line.split_once(": seeds 0..0")));
-    assert_eq!(verdicts.len(), 2, "{text}");
-    assert!(verdicts[0].0.ends_with("passed with warnings") && verdicts[1].0 == "clean", "{text}");
+fn search_ends_soon_after_a_denied_warning() {
+    assert_prints(&["warning: seed "], || {
+        let directory = tempfile::tempdir().unwrap();
+        let simulation = service(OnExpiry::GiveUp, u32::MAX)
+            .deny_warnings()
+            .members(1)
+            .shrink_time(Duration::ZERO);
+        let failure =
+            simulation.seeds(0..u64::MAX).regressions(directory.path()).try_run().unwrap_err();
+        assert_eq!(failure.invariant(), Some("lost-key"), "{failure}");
+    });
+}
+
+#[test]
+fn breakpoint_is_at_the_event_of_a_warning() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, scenario(PAUSE)).unwrap();
+    let variables = [
+        ("LESSOR_SIM_REPLAY", file.path().to_str().unwrap()),
+        ("LESSOR_SIM_BREAK", "violation"),
+        ("LESSOR_SIM_DEBUGGER", "true"),
+    ];
+    for (on_expiry, text) in [
+        (OnExpiry::RenewAgain, "TTL 0"),
+        (OnExpiry::GiveUp, "delete service"),
+        (OnExpiry::Register(SECOND), "the run does not fail"),
+    ] {
+        assert_prints_with(&variables, &[text], || {
+            println!("{}", service(on_expiry, u32::MAX).try_run().unwrap_err())
+        });
+    }
 }
 
 #[test]

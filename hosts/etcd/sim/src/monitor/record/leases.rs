@@ -1,21 +1,22 @@
 //! The leases that a process uses, and whether it still wants them to live.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Excluded, Unbounded};
 use std::time::Duration;
 
-use crate::monitor::CallId;
+use crate::monitor::{CallEnd, CallId};
 
 #[derive(Default)]
 pub(in crate::monitor) struct Leases {
     all: BTreeMap<i64, Lease>,
-    /// When the process got the newest of the leases under which it has held or sought a key.
-    newest_used: Duration,
+    /// The keys that the process has held or sought, by the time at which it got their lease, and that lease.
+    used: BTreeMap<(Duration, i64), BTreeSet<Vec<u8>>>,
 }
 
 pub(in crate::monitor) struct Lease {
     pub(in crate::monitor) renewal: Renewal,
     /// When the process got the lease, or first named it.
-    granted_at: Duration,
+    pub(in crate::monitor) granted_at: Duration,
     /// When the process sent the grant, or the last renew that succeeded. The lease was alive after that.
     pub(in crate::monitor) alive_at: Duration,
     /// When the TTL of the last successful renew ends.
@@ -24,6 +25,11 @@ pub(in crate::monitor) struct Lease {
     pub(in crate::monitor) checked_at: Duration,
     /// The call that carried the last renew.
     pub(in crate::monitor) stream: Option<CallId>,
+    /// Whether the process has closed its side of that call, and waited for the server to end it.
+    pub(in crate::monitor) is_stream_drained: bool,
+    pub(in crate::monitor) renews: u64,
+    /// When a response first reported the lease as expired.
+    pub(in crate::monitor) expiry_told_at: Option<Duration>,
     /// When the process sent the first renew that has no response.
     unanswered_since: Option<Duration>,
 }
@@ -46,14 +52,16 @@ impl Leases {
     }
 
     /// The process holds or seeks a key under this lease. With the ID 0, the server grants a new one.
-    pub(super) fn handle_use(&mut self, now: Duration, id: i64) {
+    pub(super) fn handle_use(&mut self, now: Duration, id: i64, key: &[u8]) {
         let granted_at = if id == 0 { now } else { self.entry(now, id).granted_at };
-        self.newest_used = self.newest_used.max(granted_at);
+        self.used.entry((granted_at, id)).or_default().insert(key.to_vec());
     }
 
     pub(super) fn handle_renew(&mut self, now: Duration, id: i64, stream: CallId) {
         let lease = self.entry(now, id);
         lease.stream = Some(stream);
+        lease.is_stream_drained = false;
+        lease.renews += 1;
         lease.unanswered_since.get_or_insert(now);
         lease.renewal = match lease.renewal {
             Renewal::Settled | Renewal::InDoubt => Renewal::InDoubt,
@@ -67,6 +75,8 @@ impl Leases {
         if ttl > 0 {
             lease.alive_at = lease.unanswered_since.take().unwrap_or(lease.alive_at);
             lease.renewed_until = now.saturating_add(Duration::from_secs(ttl.unsigned_abs()));
+        } else {
+            lease.expiry_told_at.get_or_insert(now);
         }
         lease.renewal = match lease.renewal {
             _ if ttl > 0 => Renewal::Settled,
@@ -86,9 +96,10 @@ impl Leases {
         self.get(id).is_some_and(|lease| matches!(lease.renewal, Renewal::Expired(..)))
     }
 
-    pub(super) fn handle_broken_stream(&mut self, stream: CallId) {
-        for lease in self.all.values_mut() {
-            if lease.stream == Some(stream) && lease.renewal == Renewal::Settled {
+    pub(super) fn handle_stream_end(&mut self, stream: CallId, end: CallEnd) {
+        for lease in self.all.values_mut().filter(|lease| lease.stream == Some(stream)) {
+            lease.is_stream_drained = end == CallEnd::Finished;
+            if end == CallEnd::Failed && lease.renewal == Renewal::Settled {
                 lease.renewal = Renewal::InDoubt;
             }
         }
@@ -102,9 +113,13 @@ impl Leases {
         self.all.iter().map(|(id, lease)| (*id, lease))
     }
 
-    /// Whether the process has gone on with a lease that it got after this one was last known to be alive.
-    pub(in crate::monitor) fn is_replaced(&self, lease: &Lease) -> bool {
-        self.newest_used > lease.alive_at.max(lease.granted_at)
+    /// The leases that the process got after this one was last known to be alive, and has used. They come oldest first,
+    /// with their keys.
+    pub(in crate::monitor) fn later_than(
+        &self,
+        lease: &Lease,
+    ) -> impl Iterator<Item = (&(Duration, i64), &BTreeSet<Vec<u8>>)> {
+        self.used.range((Excluded((lease.alive_at.max(lease.granted_at), i64::MAX)), Unbounded))
     }
 
     fn entry(&mut self, now: Duration, id: i64) -> &mut Lease {
@@ -115,6 +130,9 @@ impl Leases {
             renewed_until: Duration::ZERO,
             checked_at: Duration::ZERO,
             stream: None,
+            is_stream_drained: false,
+            renews: 0,
+            expiry_told_at: None,
             unanswered_since: None,
         })
     }

@@ -37,6 +37,10 @@ pub(super) struct Record {
     pub(super) leases: Leases,
     /// The keys that the process holds under a lease.
     pub(super) holds: BTreeMap<Vec<u8>, Hold>,
+    /// By lease, a key that the process has put again under another lease.
+    pub(super) superseded: BTreeMap<i64, Vec<u8>>,
+    /// The keys that the process held when it was first told that their lease had expired, with that lease and time.
+    pub(super) lapses: BTreeMap<Vec<u8>, (i64, Duration)>,
     pub(super) seen: Seen,
     pub(super) watches: Watches,
     pub(super) retries: Retries,
@@ -98,7 +102,8 @@ impl Record {
                 self.holds.retain(|_, hold| hold.lease != id || self.leases.is_expired(id));
             }
             "Lock" | "Campaign" => {
-                self.leases.handle_use(now, decode::<LockRequest>(message).lease);
+                let LockRequest { name, lease } = decode(message);
+                self.leases.handle_use(now, lease, &name);
             }
             "Proclaim" => {
                 let leader = decode::<ResignRequest>(message).leader.unwrap_or_default();
@@ -134,6 +139,9 @@ impl Record {
                 let LeaseKeepAliveResponse { id, ttl, .. } = decode(response);
                 self.leases.handle_renewed(now, id, ttl);
                 if ttl <= 0 {
+                    for (key, _) in self.holds.iter().filter(|(_, hold)| hold.lease == id) {
+                        self.lapses.entry(key.clone()).or_insert((id, now));
+                    }
                     self.retries.handle_failure(now, &method, request);
                 }
             }
@@ -166,9 +174,13 @@ impl Record {
     }
 
     pub(super) fn handle_end(&mut self, now: Duration, id: CallId, end: CallEnd) {
-        if let Some(call) = self.calls.remove(&id).filter(|_| end == CallEnd::Failed) {
-            self.retries.handle_failure(now, &call.method, &call.last_request);
-            self.leases.handle_broken_stream(id);
+        if let Some(call) = self.calls.remove(&id) {
+            if end == CallEnd::Failed {
+                self.retries.handle_failure(now, &call.method, &call.last_request);
+            }
+            if call.method == "LeaseKeepAlive" {
+                self.leases.handle_stream_end(id, end);
+            }
         }
         self.watches.handle_end(id, end);
     }
@@ -204,9 +216,15 @@ impl Record {
     fn put(&mut self, now: Duration, request: PutRequest, revision: i64) {
         self.seen.handle_write(revision);
         if request.lease != 0 {
-            self.leases.handle_use(now, request.lease);
-            self.holds
-                .insert(request.key, Hold { lease: request.lease, told_at: now, queue: None });
+            self.leases.handle_use(now, request.lease, &request.key);
+            let hold = Hold { lease: request.lease, told_at: now, queue: None };
+            if let Some(old) = self
+                .holds
+                .insert(request.key.clone(), hold)
+                .filter(|old| old.lease != request.lease)
+            {
+                self.superseded.insert(old.lease, request.key);
+            }
         }
     }
 

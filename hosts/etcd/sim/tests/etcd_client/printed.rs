@@ -1,0 +1,42 @@
+//! Reads what a simulation prints, by running its test again in a process of its own.
+
+use std::cell::Cell;
+use std::env;
+use std::process::{Command, exit};
+
+/// Tells the child which of the test's calls to run.
+const CALL: &str = "PRINTED_CALL";
+
+thread_local!(static CALLS: Cell<u32> = const { Cell::new(0) });
+
+/// Asserts that `run` passes, and prints each of these texts.
+#[track_caller]
+pub(crate) fn assert_prints(texts: &[&str], run: impl FnOnce()) {
+    assert_prints_with(&[], texts, run);
+}
+
+#[track_caller]
+pub(crate) fn assert_prints_with(variables: &[(&str, &str)], texts: &[&str], run: impl FnOnce()) {
+    let call = CALLS.replace(CALLS.get() + 1).to_string();
+    if let Ok(wanted) = env::var(CALL) {
+        if wanted == call {
+            run();
+            exit(0);
+        }
+        return;
+    }
+    let output = Command::new(env::current_exe().unwrap())
+        .args(["--exact", "--nocapture", std::thread::current().name().unwrap()])
+        .env(CALL, call)
+        .envs(variables.iter().copied())
+        .output()
+        .unwrap();
+    let printed = String::from_utf8_lossy(&[output.stderr, output.stdout].concat()).into_owned();
+    assert!(output.status.success() && texts.iter().all(|it| printed.contains(it)), "{printed}");
+}
+
+/// Asserts that `run` passes without any warning, even an uncertain one, and judges every client.
+#[track_caller]
+pub(crate) fn assert_clean(run: impl FnOnce()) {
+    assert_prints(&["clean: seeds"], run);
+}
