@@ -26,6 +26,7 @@ pub(crate) enum Ask {
     Inspect(oneshot::Sender<Result<(Stats, Status), GroupError>>),
     Members(oneshot::Sender<Result<Vec<GroupMember>, GroupError>>),
     Roster(oneshot::Sender<Result<Roster, GroupError>>),
+    Stats(oneshot::Sender<Result<Stats, GroupError>>),
     Status(oneshot::Sender<Result<Status, GroupError>>),
 }
 
@@ -208,6 +209,12 @@ impl Group {
     #[doc(hidden)]
     pub async fn inspect(&self) -> Result<(Stats, Status), GroupError> {
         self.ask(Ask::Inspect).await
+    }
+
+    /// Returns the member's counters. Not a stable API.
+    #[doc(hidden)]
+    pub async fn stats(&self) -> Result<Stats, GroupError> {
+        self.ask(Ask::Stats).await
     }
 
     /// Completes when this member's role or leader next changes, counted from this call, or when it has stopped.

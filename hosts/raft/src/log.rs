@@ -246,6 +246,7 @@ impl<R: Runtime, T: Transport> RaftLog<R, T> {
                     self.poll_flushes();
                 }
                 Ask::Members(reply) => drop(reply.send(peer.members())),
+                Ask::Stats(reply) => drop(reply.send(Ok(peer.stats()))),
                 Ask::Roster(reply) => drop(reply.send(Ok(peer.roster()))),
                 Ask::Inspect(reply) => {
                     peer.check();

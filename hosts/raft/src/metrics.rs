@@ -24,6 +24,7 @@ pub(crate) struct Metrics {
     disk_stalls: Counter,
     snapshots_sent: Counter,
     log_bytes: Gauge,
+    split_brain: Gauge,
     saves: Histogram,
     traffic: BTreeMap<MemberId, Traffic>,
 }
@@ -52,6 +53,7 @@ impl Metrics {
         );
         describe_counter!(SNAPSHOTS_SENT, "Snapshot transfers that this member has started");
         describe_gauge!(LOG_BYTES, "The size of the uncompacted log");
+        describe_gauge!(SPLIT_BRAIN, "1 if a rival cluster serves beside this one, else 0");
         describe_histogram!(SAVES, "How long a save of the log takes, with its fsync");
         describe_counter!(SENT, "Bytes of Raft messages for a peer");
         describe_counter!(RECEIVED, "Bytes of Raft messages from a peer");
@@ -67,6 +69,7 @@ impl Metrics {
             disk_stalls: counter!(DISK_STALLS),
             snapshots_sent: counter!(SNAPSHOTS_SENT),
             log_bytes: gauge!(LOG_BYTES),
+            split_brain: gauge!(SPLIT_BRAIN),
             saves: histogram!(SAVES),
             traffic: BTreeMap::new(),
         }
@@ -102,6 +105,7 @@ impl Metrics {
         self.disk_stalls.increment(stats.disk_stalls - shown.disk_stalls);
         self.snapshots_sent.increment(stats.snapshots_sent - shown.snapshots_sent);
         self.log_bytes.set(stats.log_bytes as f64);
+        self.split_brain.set(f64::from(u8::from(stats.is_split)));
         if status.leader.is_some() && status.leader != self.leader {
             self.leader = status.leader;
             self.changes.increment(1);
@@ -121,6 +125,7 @@ const APPLIED: &str = "lessor_raft_applied";
 const DISK_STALLS: &str = "lessor_raft_disk_stalls_total";
 const SNAPSHOTS_SENT: &str = "lessor_raft_snapshots_sent_total";
 const LOG_BYTES: &str = "lessor_raft_log_bytes";
+const SPLIT_BRAIN: &str = "lessor_raft_split_brain";
 const SAVES: &str = "lessor_raft_save_duration_seconds";
 const SENT: &str = "lessor_raft_sent_bytes_total";
 const RECEIVED: &str = "lessor_raft_received_bytes_total";
@@ -179,6 +184,7 @@ mod tests {
                 (LOG_BYTES, &gauge(512.0)),
                 (SAVES, &DebugValue::Histogram(Vec::new())),
                 (SNAPSHOTS_SENT, &DebugValue::Counter(1)),
+                (SPLIT_BRAIN, &gauge(0.0)),
                 (TERM, &gauge(3.0)),
             ]
         );

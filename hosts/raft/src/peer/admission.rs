@@ -23,6 +23,8 @@ pub(super) struct Admission {
     /// Until this tick, an accepted peer vouches that the group serves.
     vouched_until: Tick,
     pub(super) waits_until: Tick,
+    /// Until this tick, a rival serves beside this group.
+    pub(super) split_until: Tick,
     /// At most one for each verdict.
     pub(super) disputes: Vec<Dispute>,
     /// This member's record with a raised count of starts, and the batch after which peers may hear of it.
@@ -141,7 +143,7 @@ impl Peer {
         }
         if card.standing >= Standing::Electing {
             self.admission.vouched_until = self.evidence_deadline();
-            self.admission.waits_until = 0;
+            self.stop_waiting_alone();
         }
         if let Some(Notice::Rival(rival)) = card.notice {
             self.overtake(rival);

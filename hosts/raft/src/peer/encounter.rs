@@ -3,6 +3,7 @@
 use lessor::MemberId;
 use raft::INVALID_ID;
 
+use super::stakes::stake_without;
 use super::verdict::{Encounter, Relation, Side, Verdict, decide};
 use super::{Output, Peer, Tick, compat};
 use crate::codec::{Card, Envelope, Notice};
@@ -36,7 +37,7 @@ impl Peer {
         let relation = self.relation(envelope, &card, mismatch);
         let fence = self.legacy_fence(from, envelope, &card, relation);
         if let Some(relation) = relation {
-            let stake = envelope.claim.as_ref().map(|claim| claim.own).unwrap_or_default();
+            let stake = self.stake_of(envelope, relation);
             let mut encounter = self.encounter(relation, Side { standing: card.standing, stake });
             encounter.is_dialled = self.is_dialled(from, envelope, &card, mismatch);
             if relation != Relation::Newer {
@@ -83,11 +84,16 @@ impl Peer {
         let verdict = decide(encounter);
         let mut warning = warning(encounter);
         let stops = match verdict {
-            Verdict::Warn => false,
-            Verdict::Wait => {
+            Verdict::Warn => {
+                if encounter.is_split() {
+                    self.admission.split_until = self.evidence_deadline();
+                }
+                false
+            }
+            Verdict::Wait | Verdict::StepDown => {
                 let has_lasted = self.stand_back(verdict);
-                if has_lasted && encounter.own.stake > Stake::Nothing {
-                    warning = choices(encounter.relation);
+                if has_lasted {
+                    warning = choices(encounter);
                 }
                 false
             }
@@ -131,6 +137,24 @@ impl Peer {
         self.now - since >= YIELD_TIMEOUTS * self.election_timeout()
     }
 
+    /// A peer says that the group serves, so this member waits only if its whole group must.
+    pub(super) fn stop_waiting_alone(&mut self) {
+        let stepped_down =
+            self.admission.disputes.iter().find(|it| it.verdict == Verdict::StepDown);
+        self.admission.waits_until = stepped_down.map_or(0, |dispute| dispute.until);
+    }
+
+    /// The stake of the sender's group. That of an older one depends on the member whose place this one has taken.
+    fn stake_of(&self, envelope: &Envelope, relation: Relation) -> Stake {
+        let Some(claim) = &envelope.claim else { return Stake::Nothing };
+        if relation == Relation::Older {
+            let displaced = self.listed_here(envelope).unwrap_or(claim.to);
+            stake_without(displaced, &claim.outlived, &claim.without)
+        } else {
+            claim.own
+        }
+    }
+
     /// Returns how the sender's group relates to this member, or `None` if the sender has no objection to this member.
     fn relation(&self, envelope: &Envelope, card: &Card, mismatch: Mismatch) -> Option<Relation> {
         let stores = &self.outbox.stores;
@@ -164,21 +188,27 @@ impl Peer {
                 && card.standing == Standing::Serving
                 && envelope.is_for(self.settings.member.0);
         }
-        let addresses = self.directory.address(from.0).zip(envelope.address());
         envelope.may_be_reply()
             && self.voters().votes(from.0)
             && !self.is_running(from.0)
-            && addresses.is_none_or(|(listed, advertised)| listed == advertised)
+            && self.stands_in_for(from.0, from, envelope)
+    }
+
+    /// Whether the sender advertises the address of `member` or, if an address is unknown, has its ID.
+    fn stands_in_for(&self, member: u64, from: MemberId, envelope: &Envelope) -> bool {
+        let addresses = self.directory.address(member).zip(envelope.address());
+        addresses.map_or(member == from.0, |(listed, advertised)| listed == advertised)
+    }
+
+    /// The member that the sender's group lists at this member's address.
+    fn listed_here(&self, envelope: &Envelope) -> Option<u64> {
+        envelope.directory()?.at(self.contacts.address(self.settings.member.0)?)
     }
 
     /// The voter whose address the sender advertises, unless that voter still runs. The sender must have replied to
     /// this member, because a group in another DNS domain may advertise the same names.
     fn displaced_voter(&self, from: MemberId, envelope: &Envelope) -> Option<u64> {
-        let is_displaced = |voter: &u64| match (self.directory.address(*voter), envelope.address())
-        {
-            (Some(listed), Some(advertised)) => listed == advertised,
-            _ => *voter == from.0,
-        };
+        let is_displaced = |voter: &u64| self.stands_in_for(*voter, from, envelope);
         let voter = self.voters().members.voters.iter().copied().find(is_displaced)?;
         let is_absent = voter != self.settings.member.0 && !self.is_running(voter);
         (envelope.may_be_reply() && is_absent).then_some(voter)
@@ -188,8 +218,7 @@ impl Peer {
     fn is_expected(&self, envelope: &Envelope, encounter: Encounter) -> bool {
         let own = self.settings.member.0;
         let directory = envelope.directory();
-        let address = self.contacts.address(own);
-        let listed = directory.zip(address).and_then(|(it, address)| it.at(address));
+        let listed = self.listed_here(envelope);
         if encounter.relation == Relation::Older && encounter.own.standing != Standing::Empty {
             // Without a committed address, only a message that was meant for this member shows that.
             let is_unlisted =
@@ -229,8 +258,11 @@ fn warning(encounter: Encounter) -> &'static str {
 }
 
 /// What the operator must decide, when this member waits for a related group.
-fn choices(relation: Relation) -> &'static str {
-    if relation == Relation::Older {
+fn choices(Encounter { own, relation, .. }: Encounter) -> &'static str {
+    if relation == Relation::Older && own.stake == Stake::Nothing {
+        "not serving, because the group from before this member's recovery runs. Going on with the recovery at all its members \
+        loses the writes that only they have; replacing this member loses what only its store has"
+    } else if relation == Relation::Older {
         "not serving, because the group from before this member's recovery runs, and both have acknowledged writes. \
         Stopping all old members loses the writes that only they have; replacing this member loses the writes since its recovery"
     } else {

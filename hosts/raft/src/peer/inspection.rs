@@ -21,6 +21,8 @@ pub struct Stats {
     pub voters: usize,
     /// The number of snapshots that the member is taking, sending or receiving.
     pub snapshots: usize,
+    /// Whether a rival group serves beside this member's.
+    pub is_split: bool,
 }
 
 impl Peer {
@@ -34,6 +36,7 @@ impl Peer {
             unsaved_bytes: log.bytes_after(self.node.raft.raft_log.persisted),
             largest_message: self.largest_message,
             voters: log.voters.members.voters.len(),
+            is_split: self.now < self.admission.split_until,
             snapshots: self.sender.pins().count()
                 + usize::from(self.sender.is_preparing())
                 + usize::from(!self.receiver.is_idle()),

@@ -1,7 +1,7 @@
 //! Keeps the group's [`Stakes`] up to date. Each change is saved with the entry that causes it, so before any client
 //! hears of that entry.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use lessor::Command;
 use raft::eraftpb::{Entry, EntryType};
@@ -31,10 +31,7 @@ impl StakeTracker {
 
     /// The stake against a group that was recovered at this member's address.
     pub(super) fn without(&self, member: u64) -> Stake {
-        if self.outlived.contains(&member) {
-            return Stake::Chosen;
-        }
-        self.saved.without.get(&member).copied().unwrap_or_default()
+        stake_without(member, &self.outlived, &self.saved.without)
     }
 
     pub(super) fn claim(&self, to: u64) -> Claim {
@@ -45,6 +42,18 @@ impl StakeTracker {
     pub(super) fn handle_outage(&mut self) {
         self.outlived.clear();
     }
+}
+
+/// A group's stake against one that was recovered at the address of `member`. Both groups compute it.
+pub(super) fn stake_without(
+    member: u64,
+    outlived: &BTreeSet<u64>,
+    without: &BTreeMap<u64, Stake>,
+) -> Stake {
+    if outlived.contains(&member) {
+        return Stake::Chosen;
+    }
+    without.get(&member).copied().unwrap_or_default()
 }
 
 /// The stakes with which a member starts. Without a row from its last start, any entry counts as a client's write.

@@ -15,9 +15,20 @@ pub(super) struct Encounter {
     pub(super) is_contested: bool,
 }
 
+impl Encounter {
+    /// Whether two rivals both serve.
+    pub(super) fn is_split(self) -> bool {
+        self.is_contested
+            && matches!(self.relation, Relation::Older | Relation::Newer)
+            && self.own.standing >= Standing::Electing
+            && self.other.standing == Standing::Serving
+    }
+}
+
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Side {
     pub(super) standing: Standing,
+    /// For the older of two related groups, this is its stake against the newer one.
     pub(super) stake: Stake,
 }
 
@@ -39,8 +50,10 @@ pub(super) enum Relation {
 pub(super) enum Verdict {
     /// The member logs a warning and keeps running.
     Warn,
-    /// The member takes no part in elections while the encounter lasts.
+    /// The member takes no part in elections while the encounter lasts, unless its own group turns out to serve.
     Wait,
+    /// The member steps down and waits while the encounter lasts, although its group serves.
+    StepDown,
     /// The member steps down and waits, and stops if the verdict stands for a while.
     Yield,
     /// The member stops if so many voters refuse it that it has no quorum.
@@ -50,22 +63,28 @@ pub(super) enum Verdict {
 
 pub(super) fn decide(encounter: Encounter) -> Verdict {
     use Relation::{Newer, Older, Own, Unrelated};
+    use Stake::{Chosen, Writes};
     use Standing::{Electing, Empty, Founding, Serving};
     let Encounter { own, other, relation, is_dialled, is_contested } = encounter;
     let serves = own.standing >= Electing;
     let has_no_stake = own.stake == Stake::Nothing;
+    let stakes = (own.stake, other.stake);
     match (own.standing, relation, other.standing) {
         (Empty, Unrelated, Empty) if is_dialled => Verdict::Count,
         (Empty, _, _) if is_dialled || is_contested => Verdict::Stop,
         (_, _, Empty) => Verdict::Warn,
         (_, Own, _) | (Founding, _, Founding) if is_dialled => Verdict::Count,
         _ if !is_contested => Verdict::Warn,
-        (_, Older, Serving) if has_no_stake => Verdict::Yield,
+        // A founder cannot serve without the others, so it needs no bar.
+        (_, Older, Serving) if has_no_stake && own.standing != Founding => Verdict::Yield,
         (_, Older, Electing | Serving) if !serves => Verdict::Wait,
         (_, Newer, _) if other.stake > own.stake => Verdict::Yield,
         (_, Newer, Founding) => Verdict::Warn,
         (_, Newer, _) if !serves && has_no_stake => Verdict::Yield,
         (_, Newer, _) if !serves => Verdict::Wait,
+        // Both serve. A recovery is the operator's choice, so it wins a tie, unless the old group was chosen too.
+        (_, Older, Electing | Serving) if stakes == (Writes, Chosen) => Verdict::StepDown,
+        (_, Newer, Electing | Serving) if stakes == (Writes, Writes) => Verdict::StepDown,
         _ => Verdict::Warn,
     }
 }
@@ -118,6 +137,17 @@ mod tests {
             for relation in [Older, Newer] {
                 assert_ne!(verdict(own, relation, other, true), Verdict::Warn);
             }
+        }
+    }
+
+    #[test]
+    fn one_of_two_serving_rivals_goes_on_unless_both_are_chosen() {
+        for (old, new) in pairs().filter(|(old, new)| [old.standing, new.standing] == [Serving; 2])
+        {
+            let verdicts = [verdict(old, Newer, new, true), verdict(new, Older, old, true)];
+            let going_on = verdicts.iter().filter(|it| **it == Verdict::Warn).count();
+            let expected = if [old.stake, new.stake] == [Chosen; 2] { 2 } else { 1 };
+            assert_eq!(going_on, expected, "{old:?} and {new:?}");
         }
     }
 

@@ -21,10 +21,13 @@ use crate::service::ETCD_VERSION;
 use crate::status::status;
 
 const HEALTH_INTERVAL: Duration = Duration::from_millis(500);
+const SPLIT_BRAIN: &str =
+    "split brain: a recovered cluster and its old one both serve; stop one of them";
 
 impl Context {
     pub(super) async fn status(&self, _: StatusRequest) -> Result<StatusResponse, Status> {
         let usage = self.engine.node.usage().await.map_err(status)?;
+        let stats = self.engine.group.stats().await.map_err(|_| status(Error::Stopped))?;
         let status = self.engine.group.status().await.map_err(|_| status(Error::Stopped))?;
         let errors = [(status.leader.is_none(), Error::NoLeader), (usage.is_full, Error::NoSpace)];
         let signed = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
@@ -41,6 +44,7 @@ impl Context {
                 .iter()
                 .filter(|(applies, _)| *applies)
                 .map(|(_, error)| error.to_string())
+                .chain(stats.is_split.then(|| SPLIT_BRAIN.to_owned()))
                 .collect(),
             is_learner: status.state == Some(MemberState::Learner),
         })

@@ -18,4 +18,5 @@ mod process;
 mod protocol;
 mod recovery;
 mod released;
+mod rivals;
 mod tls;

@@ -17,14 +17,14 @@ use crate::cluster::{member, put};
 use crate::process::{Server, eventually};
 use crate::recovery::{STORE, file, put_keys};
 
-const JOIN: &str = "--initial-cluster-state existing";
+pub(crate) const JOIN: &str = "--initial-cluster-state existing";
 
 fn admin(address: &str) -> Admin {
     Admin::new(&Security::None, "leases", MemberId(0), address)
 }
 
 /// Adds a member that has just been started, through the member at `leader`.
-async fn add(leader: &str, server: &mut Server, address: &str) {
+pub(crate) async fn add(leader: &str, server: &mut Server, address: &str) {
     server.logged("member started").await;
     let id = admin(address).roster().await.unwrap().member;
     let leader = admin(leader);
@@ -44,7 +44,7 @@ async fn replace(servers: &mut [Server], peers: &[String], id: usize) {
     add(&peers[1], servers[id - 1].spawn(), &peers[id - 1]).await;
 }
 
-async fn kill_all(servers: &mut [Server]) {
+pub(crate) async fn kill_all(servers: &mut [Server]) {
     for server in &*servers {
         server.send("KILL").await;
     }
@@ -197,14 +197,13 @@ async fn replaced_member_is_restored_alone() {
 }
 
 /// Stands for a host name: its address forwards each new connection to wherever the name now leads.
-struct Name {
+pub(crate) struct Name {
     address: String,
     target: Arc<Mutex<String>>,
 }
 
 impl Name {
-    async fn new(target: &str) -> Self {
-        let address = free_address();
+    pub(crate) async fn new(address: String, target: &str) -> Self {
         let listener = TcpListener::bind(&address).await.unwrap();
         let target = Arc::new(Mutex::new(target.to_owned()));
         let current = target.clone();
@@ -230,7 +229,7 @@ async fn names_lead_to_other_clusters_during_a_restart() {
     let ports = addresses();
     let mut names = Vec::new();
     for port in &ports {
-        names.push(Name::new(port).await);
+        names.push(Name::new(free_address(), port).await);
     }
     let peers = Vec::from_iter(names.iter().map(|name| name.address.clone()));
     let listening = |id: usize| format!("--listen-peer-urls http://{}", ports[id - 1]);

@@ -2,7 +2,7 @@
 //!
 //! The rules are those under "Who meets whom" in docs/internals/raft.md. A member stops only if its cluster has no
 //! stake or the lower one, and only after it has yielded for a while. No cluster starts to serve beside a rival that it
-//! reaches. In the end one cluster serves, or both if stopping either would lose writes.
+//! reaches. In the end one cluster serves, unless both have the highest stake, and then both report that.
 
 use std::collections::BTreeMap;
 
@@ -287,6 +287,11 @@ impl Rivals {
         }
     }
 
+    /// Only such a member could serve during the next partition, so only it may be barred.
+    fn is_restored_alone(&self) -> bool {
+        !self.new.world.origins.contains_key(&PARTNER)
+    }
+
     fn is_calm(&self) -> bool {
         self.now - self.calm_since >= self.timeout
     }
@@ -299,7 +304,11 @@ impl Rivals {
                 least == Stake::Nothing || least < self.new_stake,
                 RaftError::Superseded,
             ),
-            Age::New => (&self.new, self.new_stake == Stake::Nothing, RaftError::StillServing),
+            Age::New => (
+                &self.new,
+                self.new_stake == Stake::Nothing && self.is_restored_alone(),
+                RaftError::StillServing,
+            ),
         };
         let Cluster { name, world, barred, heard_at, .. } = cluster;
         for (member, why) in world.ended.iter().filter(|(member, _)| !barred.contains(member)) {
@@ -355,10 +364,21 @@ impl Rivals {
     fn pending(&self) -> Option<&'static str> {
         let Self { old, new, old_stake, new_stake, .. } = self;
         let most = old_stake.most();
+        let both_serve = old.serves && new.serves;
         let is_superseded = most < *new_stake || most == Stake::Nothing && new.serves;
         if !old_stake.has_had_outage() && !old.serves {
             Some("expected the old cluster to go on serving, but it has no leader")
-        } else if old.serves && *new_stake == Stake::Nothing && new.barred.is_empty() {
+        } else if both_serve && [most, *new_stake] != [Stake::Chosen; 2] {
+            Some("expected one cluster to serve, but both have a leader")
+        } else if [old, new].iter().any(|cluster| cluster.reports_split() != both_serve) {
+            Some(
+                "expected each cluster to report a split exactly if both serve, but one does otherwise",
+            )
+        } else if old.serves
+            && *new_stake == Stake::Nothing
+            && self.is_restored_alone()
+            && new.barred.is_empty()
+        {
             Some(
                 "expected the recovered member to stop beside the serving old cluster, but it runs",
             )
@@ -399,6 +419,10 @@ impl Cluster {
     /// Whether every member knows a leader.
     fn is_led(&self) -> bool {
         self.serves && self.world.machines.values().all(|it| it.peer.status().leader.is_some())
+    }
+
+    fn reports_split(&self) -> bool {
+        self.world.running().iter().any(|member| self.world.machines[member].peer.stats().is_split)
     }
 
     fn restart(&mut self, member: u64) {

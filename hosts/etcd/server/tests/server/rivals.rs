@@ -1,0 +1,126 @@
+//! A recovered cluster and its old one run at the same time.
+
+use std::slice;
+
+use test_support::ports::free_address;
+use test_support::timing::assert_timely;
+
+use crate::bystanders::{assert_serve, copied, production, restored, start_all};
+use crate::cluster::{member, put};
+use crate::pasts::{JOIN, Name, add, kill_all};
+use crate::process::{Server, eventually};
+use crate::recovery::put_keys;
+
+/// Two old members with 41 keys, and a forced one with 60 that they cannot reach.
+struct Rivals {
+    old: Vec<Server>,
+    forced: Server,
+    advertised: String,
+    listening: String,
+}
+
+impl Rivals {
+    async fn new(old_lose_power: bool) -> Self {
+        let (mut old, peers, _) = production().await;
+        assert_serve(&old, 40).await;
+        kill_all(&mut old[..if old_lose_power { 3 } else { 1 }]).await;
+        let listening = free_address();
+        let flags = format!("--force-new-cluster --listen-peer-urls http://{listening}");
+        let mut forced = copied(&old.remove(0), member(1, &peers[..1], &flags));
+        forced.spawn().ready().await;
+        put_keys(&forced, "ac").await;
+        if old_lose_power {
+            start_all(&mut old).await;
+        }
+        put(&old[0], "ad", "", 0).await;
+        Self { old, forced, advertised: peers[0].clone(), listening }
+    }
+
+    async fn link(&self) {
+        Name::new(self.advertised.clone(), &self.listening).await;
+    }
+}
+
+async fn assert_waits(server: &Server, choice: &str) {
+    server.logged(choice).await;
+    eventually(async || server.http("GET /health", "").await.0 == 503).await;
+}
+
+/// Waits until the status and the metric both say whether a rival serves.
+async fn assert_split(server: &Server, is_split: bool) {
+    let gauge = format!("\nlessor_raft_split_brain {}", u8::from(is_split));
+    eventually(async || {
+        server.client.status().await.errors.iter().any(|it| it.contains("split brain")) == is_split
+            && server.http("GET /metrics", "").await.1.contains(&gauge)
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn cluster_is_restored_host_by_host() {
+    let (mut old, peers, backup) = production().await;
+    let mut servers = [1, 2, 3].map(|id| restored(&backup, member(id, &peers, "")));
+    for (position, server) in servers.iter_mut().enumerate() {
+        old[position].signal("TERM").await;
+        server.spawn().logged("member started").await;
+        if position == 0 {
+            assert_waits(server, "Going on with the recovery").await;
+            assert_serve(&old[1..], 40).await;
+        }
+    }
+    servers[2].ready().await;
+    assert_serve(&servers, 20).await;
+}
+
+#[tokio::test]
+async fn restarted_majority_waits_for_the_forced_member() {
+    let mut rivals = Rivals::new(true).await;
+    rivals.link().await;
+    for server in &rivals.old {
+        assert_waits(server, "joining it loses").await;
+    }
+    assert_serve(slice::from_ref(&rivals.forced), 60).await;
+    assert_split(&rivals.forced, false).await;
+    rivals.forced.signal("KILL").await;
+    assert_serve(&rivals.old, 41).await;
+}
+
+#[tokio::test]
+async fn forced_member_waits_for_a_majority_that_never_stopped() {
+    let mut rivals = Rivals::new(false).await;
+    rivals.link().await;
+    let waits = |server: &Server| server.times_logged("not serving, because") > 0;
+    eventually(async || waits(&rivals.forced) || waits(&rivals.old[0])).await;
+    if !waits(&rivals.forced) {
+        // An election of ten timeouts counts as an outage.
+        return assert_timely(false, "the old members wait");
+    }
+    assert_waits(&rivals.forced, "replacing this member loses").await;
+    assert_serve(&rivals.old, 41).await;
+    assert_split(&rivals.old[0], false).await;
+    kill_all(&mut rivals.old).await;
+    assert_serve(&[rivals.forced], 60).await;
+}
+
+#[tokio::test]
+async fn chosen_rivals_report_a_split() {
+    let mut rivals = Rivals::new(false).await;
+    // The partner reaches the forced member only over the link, so the old members must not meet that one before.
+    for server in &rivals.old {
+        server.send("STOP").await;
+    }
+    rivals.link().await;
+    let peers = [rivals.advertised.clone(), free_address()];
+    let mut partner = member(2, &peers, JOIN);
+    add(&peers[0], partner.spawn(), &peers[1]).await;
+    for server in &rivals.old {
+        server.send("CONT").await;
+    }
+    for server in rivals.old.iter().chain([&rivals.forced]) {
+        assert_split(server, true).await;
+    }
+    assert_serve(&rivals.old, 41).await;
+    assert_serve(slice::from_ref(&partner), 60).await;
+    kill_all(&mut rivals.old).await;
+    assert_split(&rivals.forced, false).await;
+}
