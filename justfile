@@ -3,6 +3,8 @@
 
 set shell := ["bash", "-euo", "pipefail", "-c"]
 
+last_release := `awk 'NR == 1 { print $2 }' .ci/releases`
+
 # lists the recipes
 [default]
 help:
@@ -76,13 +78,13 @@ fuzz-targets:
 torture rounds="200":
     STRICT_TIMING=1 TORTURE_ROUNDS={{ rounds }} cargo test --release --package lessor-raft --test it -- processes::torture --nocapture
 
-# `LESSOR_RAFT_RELEASED=$(hosts/raft/released member) just trials` runs them on release 0.1.5.
+# `LESSOR_RAFT_RELEASED=$(hosts/raft/released member) just trials` runs them on the last release.
 # runs the operational fault trials at full size, and reports times and memory (docs/reference/measurements.md)
 trials name="":
     STRICT_TIMING=1 TRIALS_FULL=1 cargo test --release --package lessor-raft --test it -- processes::trials::{{ name }} --nocapture --test-threads 1
 
-# tests a rolling upgrade of lessor-raft from a release, by default 0.1.5
-upgrade from="d512dda":
+# tests a rolling upgrade of lessor-raft from a release, by default the last
+upgrade from=last_release:
     member=$(RELEASE={{ from }} hosts/raft/released member); STRICT_TIMING=1 LESSOR_RAFT_RELEASED=$member \
         cargo test --workspace --test it -- processes::upgrade --nocapture
 
@@ -95,7 +97,7 @@ bench *ARGS:
 bench-peers *ARGS:
     lessor/peers/run {{ ARGS }}
 
-# measures the throughput and failover time of lessor-raft, and compares it with release 0.1.5 (docs/reference/measurements.md)
+# measures the throughput and failover time of lessor-raft, and compares it with the last release (docs/reference/measurements.md)
 bench-cluster:
     released=$(hosts/raft/released bench); RELEASED_BENCH=$released cargo bench --package lessor-raft --bench cluster
 
@@ -126,8 +128,8 @@ check-msrv:
 
 # Not in the gate: the tool and ten builds of rustdoc JSON take longer than the tests. The version is 0.x, so
 # `--release-type` keeps a version bump from excusing a break. lessor-etcd-sim needs protoc.
-# fails if a library crate has a breaking API change since the revision `since`, by default release 0.1.5
-semver since="d512dda":
+# fails if a library crate has a breaking API change since the revision `since`, by default the last release
+semver since=last_release:
     @cargo semver-checks --version >/dev/null 2>&1 || { \
         echo "cargo-semver-checks is missing; run: cargo install --locked cargo-semver-checks@0.51.0" >&2; \
         exit 1; \
@@ -141,14 +143,3 @@ semver since="d512dda":
 # runs the long checks of a release, or the named parts: fresh seeds, banks, API, upgrades, installs (docs/internals/releasing.md)
 release *PARTS:
     .ci/release {{ PARTS }}
-
-# shows the API changes since the revision `since`, and checks that the crates can be published
-release-check since: deny check-msrv (semver since)
-    @cargo public-api --version >/dev/null 2>&1 || { \
-        echo "cargo-public-api is missing; run: cargo install --locked cargo-public-api@0.52.0" >&2; \
-        exit 1; \
-    }
-    cargo public-api --package lessor --all-features diff {{ since }}..HEAD
-    cargo publish --dry-run --locked --package lessor --package lessor-spec --package lessor-raft \
-        --package lessor-raft-cli --package lessor-sim --package lessor-etcd --package lessor-server \
-        --package lessor-etcd-sim --package lessor-sim-libc

@@ -47,11 +47,7 @@ jobs:
       - uses: ./.github/actions/rust
         with: { tools: "just@1.59.0 cargo-semver-checks@0.51.0" }
       - run: sudo apt-get update && sudo apt-get install --yes protobuf-compiler
-      - run: just semver
-      - run: just semver 5fea8c3
-      - run: just semver 3c44aca
-      - run: just semver 3478caa
-      - run: just semver e71565a
+      - run: awk '$1 != "0.1.0" { print $2 }' .ci/releases | xargs -n 1 just semver
 
   deny:
     runs-on: ubuntu-latest

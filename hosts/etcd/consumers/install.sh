@@ -64,7 +64,7 @@ install_clientv3() {
 
 # A released lessor-server, from the history of this checkout.
 install_release() {
-    local source=$cache/release-${RELEASE:=d512dda}
+    local source=$cache/release-${RELEASE:?}
     release=${RELEASE_PROGRAMS:-$source/target/release}/lessor-server
     [ -x "$release" ] && return
     [ -z "${RELEASE_PROGRAMS:-}" ] || fail "$release is not a program; correct or unset RELEASE_PROGRAMS"
