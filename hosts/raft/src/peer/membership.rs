@@ -113,14 +113,23 @@ impl Peer {
         }
     }
 
-    pub(crate) fn status(&self) -> Status {
+    /// A removal shows only once it is durable. The member is then stopped, and may find no peer to tell it again.
+    fn state(&self) -> MemberState {
+        if let Some((batch, previous)) = self.removal
+            && !self.persistence.is_durable(batch)
+        {
+            return previous;
+        }
         let own = self.node.raft.id;
-        let state = match (self.voters().has(own), self.voters().votes(own)) {
+        match (self.voters().has(own), self.voters().votes(own)) {
             _ if self.directory.is_removed(own) => MemberState::Removed,
             (true, true) => MemberState::Voter,
             (true, false) => MemberState::Learner,
             (false, _) => MemberState::Joining,
-        };
+        }
+    }
+
+    pub(crate) fn status(&self) -> Status {
         Status {
             member: self.settings.member,
             leader: self.known_leader(),
@@ -128,7 +137,7 @@ impl Peer {
             committed: LogIndex(self.node.raft.raft_log.committed),
             applied: self.applied,
             members: self.members().unwrap_or_default(),
-            state: Some(state),
+            state: Some(self.state()),
             last_term: Some(Term(self.node.raft.raft_log.last_term())),
             last_index: Some(LogIndex(self.node.raft.raft_log.last_index())),
         }
@@ -217,10 +226,7 @@ impl Peer {
         let change =
             ConfChange::parse_from_bytes(&entry.data).map_err(|error| corrupt(error.into()))?;
         let members = self.node.apply_conf_change(&change).map_err(corrupt)?;
-        let voters = Voters { at: entry.index, members };
-        self.persistence.write().voters = Some(voters.clone());
-        self.voters_batch = self.persistence.required();
-        self.node.mut_store().voters = voters;
+        // The directory changes first, so that a removal records the state under the old configuration.
         match change.change_type {
             ConfChangeType::AddLearnerNode => {
                 self.update_directory(change.node_id, entry.index, &Record::Added);
@@ -230,6 +236,10 @@ impl Peer {
             }
             ConfChangeType::AddNode => {}
         }
+        let voters = Voters { at: entry.index, members };
+        self.persistence.write().voters = Some(voters.clone());
+        self.voters_batch = self.persistence.required();
+        self.node.mut_store().voters = voters;
         if self.leads() && !self.voters().has(self.node.raft.id) {
             // raft-rs would panic without its own progress. This member keeps voting, because the others may not know
             // of its removal yet.
@@ -243,8 +253,12 @@ impl Peer {
     }
 
     pub(super) fn update_directory(&mut self, member: u64, index: u64, record: &Record) {
+        let previous = self.state();
         if self.directory.update(member, index, record) {
             self.persistence.write().directory = Some(self.directory.clone());
+            if member == self.node.raft.id && self.directory.is_removed(member) {
+                self.removal = Some((self.persistence.required(), previous));
+            }
             self.announce(member, record);
         }
     }

@@ -32,7 +32,7 @@ use crate::limits::LogLimits;
 use crate::storage::cache::Cache;
 use crate::storage::disk::{Batch, Saved};
 use crate::storage::snapshot::{JobResult, Spools};
-use crate::{RaftError, Settings};
+use crate::{MemberState, RaftError, Settings};
 
 mod admission;
 mod bootstrap;
@@ -83,6 +83,8 @@ pub(crate) struct Peer {
     directory: Directory,
     /// The batch with the current configuration.
     voters_batch: u64,
+    /// The batch with this member's own removal, and the state that it reports until that batch is durable.
+    removal: Option<(u64, MemberState)>,
     election: ElectionTimer,
     leader: Option<Leader>,
     roles: RoleTracker,
@@ -158,6 +160,7 @@ impl Peer {
             next_gossip: 0,
             directory: directory.clone(),
             voters_batch: 0,
+            removal: None,
             election: ElectionTimer::new(random),
             leader: None,
             roles: RoleTracker::default(),

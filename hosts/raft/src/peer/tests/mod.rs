@@ -331,6 +331,30 @@ fn stateless_learner_learns_of_removal() {
     assert_eq!(world.machine(4).peer.status().state, Some(MemberState::Removed));
 }
 
+#[test]
+fn removal_is_reported_once_durable() {
+    for is_cut_off in [true, false] {
+        let (mut world, leader, removed) = World::settled(1);
+        world.cut_off = is_cut_off.then_some(removed);
+        world.machine(removed).fsync = u64::MAX;
+        for _ in 0..5 {
+            world.with(leader, |machine| _ = machine.peer.poll_remove(MemberId(removed), 0));
+            world.run(1);
+        }
+        world.heal();
+        let state = |world: &World| world.machines[&removed].peer.status().state;
+        assert!(world.machine(removed).peer.directory.is_removed(removed));
+        assert_eq!(state(&world), Some(MemberState::Voter));
+        while state(&world) == Some(MemberState::Voter) {
+            assert!(world.machine(removed).saving.is_some(), "the removal is never reported");
+            world.save(removed);
+        }
+        assert_eq!(state(&world), Some(MemberState::Removed));
+        world.restart(removed);
+        assert_eq!(state(&world), Some(MemberState::Removed));
+    }
+}
+
 /// All members tick at once here, so one failover in ten splits the vote. From five members on, a candidate can also
 /// be rejected by a majority.
 #[test]
