@@ -106,9 +106,7 @@ impl Node {
         };
         let copy = queue.clone();
         let was_first = self.read_range(queue.range(), move |view| {
-            let then = View { revision: first_at, ..view };
-            then.revision >= view.history.compacted()
-                && copy.first(then).is_some_and(|(first, _)| *first == own)
+            copy.was_first(view, &own, first_at) == WasFirst::Yes
         });
         let held = Held { key: kv.key, lease: kv.lease, created: kv.create_revision, confirmed_at };
         Ok(was_first.await?.then_some(held))
@@ -185,6 +183,15 @@ pub(super) struct Held {
     pub(super) confirmed_at: i64,
 }
 
+/// Whether a key was the first of its queue at a past revision.
+#[derive(PartialEq, Eq)]
+pub(super) enum WasFirst {
+    Yes,
+    No,
+    /// A compaction has taken that revision, and the key is first at the oldest one that is left.
+    Unknown,
+}
+
 /// The keys under one name.
 #[derive(Clone)]
 pub(super) struct Queue {
@@ -203,6 +210,19 @@ impl Queue {
 
     pub(super) fn first<'a>(&self, view: View<'a>) -> Option<(&'a Key, &'a Version)> {
         view.keys(self.range()).min_by_key(|(_, version)| version.created)
+    }
+
+    /// Tells whether `key` was first at `revision`. A key stays first for as long as it exists, so after a compaction
+    /// a later revision can still rule that out.
+    pub(super) fn was_first(&self, view: View<'_>, key: &Key, revision: i64) -> WasFirst {
+        let then = View { revision: revision.max(view.history.compacted()), ..view };
+        if self.first(then).is_none_or(|(first, _)| first != key) {
+            WasFirst::No
+        } else if then.revision == revision {
+            WasFirst::Yes
+        } else {
+            WasFirst::Unknown
+        }
     }
 
     /// Returns the newest key that was created before the revision `created`, with its own create revision.

@@ -7,7 +7,7 @@
 
 use std::sync::atomic::Ordering;
 
-use super::lock::{Queue, equals};
+use super::lock::{Queue, WasFirst, equals};
 use super::{BACKOFF, Node};
 use crate::Error;
 use crate::claims::{Claimant, Seen};
@@ -197,12 +197,8 @@ impl Drop for Call {
     }
 }
 
-/// Whether the key was first at its last write, and existed before. If a compaction has taken that revision, the oldest
-/// one that is left stands in for it.
+/// Whether the key may have been first at its last write, and existed before.
 fn may_be_held(queue: &Queue, key: &Key, view: View<'_>) -> bool {
     let rewritten = view.get(key).filter(|version| version.at.revision > version.created);
-    rewritten.is_some_and(|version| {
-        let revision = version.at.revision.max(view.history.compacted());
-        queue.first(View { revision, ..view }).is_some_and(|(first, _)| first == key)
-    })
+    rewritten.is_some_and(|version| queue.was_first(view, key, version.at.revision) != WasFirst::No)
 }
