@@ -102,6 +102,12 @@ impl Config {
         self.raft.tick * self.raft.election_ticks
     }
 
+    /// Returns how long a member may be without a leader before it fails the calls that require one. etcd allows its
+    /// open streams the same time.
+    pub(crate) fn leader_grace(&self) -> Duration {
+        3 * self.election_timeout()
+    }
+
     /// Formats the members as `lessor-raft` takes them: `ID=ADDRESS`, separated by spaces.
     pub(crate) fn member_list(&self) -> String {
         Vec::from_iter(self.raft.members.iter().map(|(id, address)| format!("{id}={address}")))

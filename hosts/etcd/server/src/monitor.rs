@@ -22,11 +22,9 @@ const STATUS_INTERVAL: Duration = Duration::from_millis(50);
 const IDENTITY_INTERVAL: Duration = Duration::from_secs(2);
 /// A new cluster gets this long for its first election, before a founder asks whether an old one runs in its place.
 const BOOTSTRAP_GRACE: Duration = Duration::from_secs(10);
-/// The timeout of a health probe, which outlasts an election. This constant and the next two count election timeouts.
+/// The timeout of a health probe, which outlasts an election. This constant and the next count election timeouts.
 const PROBE_TIMEOUT: u32 = 4;
 const UNHEALTHY_WITHOUT_LEADER: f64 = 1.5;
-/// As in etcd, streams that require a leader end after this long without one.
-const LEADER_GRACE: u32 = 3;
 
 /// Returns when the engine has ended, and with an error if this member was removed, or has the wrong token or ID.
 pub(crate) async fn run(service: &Service, engine: &Engine) -> Result<(), Failure> {
@@ -48,9 +46,7 @@ async fn follow_status(service: &Service, engine: &Engine) -> Result<(), Failure
         if leaderless > election.mul_f64(UNHEALTHY_WITHOUT_LEADER) {
             service.set_health(Err(Error::NoLeader));
         }
-        if leaderless > election * LEADER_GRACE {
-            service.leader_lost.notify_waiters();
-        }
+        service.set_leader_lost(leaderless > service.config.leader_grace());
         let is_removed = status.state == Some(MemberState::Removed);
         service.set_status(status);
         if is_removed {

@@ -90,7 +90,10 @@ pub(crate) struct Service {
     /// Has no permits; closing it wakes all connections.
     pub(crate) shutdown: Semaphore,
     /// Notified when this member has had no leader for longer than elections take.
-    pub(crate) leader_lost: Notify,
+    leader_lost: Notify,
+    is_leader_lost: AtomicBool,
+    /// Notified of each status that has a leader.
+    leader_known: Notify,
     /// Notified when the cluster works, but this member does not catch up.
     pub(crate) lagging: Notify,
     /// A permit for each large message that the JSON gateway translates.
@@ -116,6 +119,8 @@ impl Service {
             renew_deadlines: RenewDeadlines::default(),
             shutdown: Semaphore::new(0),
             leader_lost: Notify::new(),
+            is_leader_lost: AtomicBool::new(false),
+            leader_known: Notify::new(),
             lagging: Notify::new(),
             engine: Mutex::new(engine.into()),
             status: Mutex::new(status),
@@ -156,7 +161,39 @@ impl Service {
 
     pub(crate) fn set_status(&self, status: Status) {
         self.engine().node.set_term(status.term);
+        let has_leader = status.leader.is_some();
         *lock(&self.status) = status;
+        if has_leader {
+            self.leader_known.notify_waiters();
+        }
+    }
+
+    pub(crate) fn set_leader_lost(&self, is_lost: bool) {
+        self.is_leader_lost.store(is_lost, Ordering::Relaxed);
+        if is_lost {
+            self.leader_lost.notify_waiters();
+        }
+    }
+
+    /// Waits out a handover or an election, because etcd's Go client gives up its watches after `NoLeader`. The grace
+    /// period starts when the member loses its leader, so one that stays in a minority refuses calls at once.
+    pub(crate) async fn wait_for_leader(&self) -> Result<(), Error> {
+        let known = self.leader_known.notified();
+        let lost = self.leader_lost.notified();
+        if lock(&self.status).leader.is_some() {
+            return Ok(());
+        }
+        if self.is_leader_lost.load(Ordering::Relaxed) {
+            return Err(Error::NoLeader);
+        }
+        tokio::select! {
+            biased;
+            _ = self.shutdown.acquire() => Err(Error::Stopped),
+            () = known => Ok(()),
+            () = lost => Err(Error::NoLeader),
+            // The status is not updated during a defragmentation.
+            () = tokio::time::sleep(self.config.leader_grace()) => Err(Error::NoLeader),
+        }
     }
 
     pub(crate) fn health(&self) -> Result<(), Error> {

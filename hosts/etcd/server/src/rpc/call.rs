@@ -46,11 +46,7 @@ impl Call {
         let requires_leader = ["hasleader", "grpc-metadata-hasleader"]
             .iter()
             .any(|name| request.headers().get(*name).is_some_and(|value| value == "true"));
-        let permit = if requires_leader && service.status().leader.is_none() {
-            Err(status(Error::NoLeader))
-        } else {
-            service.admission.admit(method.class, &budget)
-        };
+        let permit = service.admission.admit(method.class, &budget);
         let permit = Arc::new(
             permit.inspect_err(|status| service.statistics().start(method).end(status.code()))?,
         );
@@ -105,11 +101,14 @@ impl Call {
 
     async fn start(self, requests: Requests) -> Result<Responses, Status> {
         let Self { service, budget, method, requires_leader, permit, .. } = self;
+        // A renew must not wait for a defragmentation while other members could serve it.
+        if method.class == Class::KeepAlive && service.renew_deadlines.are_enforced() {
+            return Err(status(Error::Stopped));
+        }
+        if requires_leader {
+            service.wait_for_leader().await.map_err(status)?;
+        }
         let gate = match method.class {
-            // A renew must not wait for a defragmentation while other members could serve it.
-            Class::KeepAlive if service.renew_deadlines.are_enforced() => {
-                return Err(status(Error::Stopped));
-            }
             Class::Admin | Class::KeepAlive => None,
             Class::Request | Class::Release | Class::Waiting => Some(service.gate.read().await),
         };

@@ -18,5 +18,6 @@ mod process;
 mod protocol;
 mod recovery;
 mod released;
+mod required_leader;
 mod rivals;
 mod tls;

@@ -1,4 +1,4 @@
-//! How etcd fails a call that has timed out waiting for a leader. It reports "no leader" only for keep-alives and lease
+//! How etcd fails a call at a member without a leader. It reports "no leader" only for keep-alives and lease
 //! lookups, and to a call that requires a leader.
 
 use std::future::ready;
@@ -41,6 +41,12 @@ pub(super) fn serve(
             .boxed(),
         _ => serve(request),
     }
+}
+
+/// Refuses a call that requires a leader. The server itself would first wait for one.
+pub(super) fn refuse(connection: &Connection) -> Responding {
+    connection.note("a call that requires a leader fails at once without one");
+    ready(Status::unavailable(Error::NoLeader.to_string()).into_http()).boxed()
 }
 
 #[derive(Clone, Copy)]

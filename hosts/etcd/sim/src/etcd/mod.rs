@@ -46,6 +46,7 @@ pub(crate) struct Etcd {
     machine: Machine,
     node: Node,
     new_leader: Notify,
+    knows_leader: AtomicBool,
     /// Whether the member leads, or did so when its disk began to hang. etcd's leader cannot step down during a hang.
     believes_it_leads: AtomicBool,
 }
@@ -62,6 +63,7 @@ impl Etcd {
             machine,
             node,
             new_leader: Notify::new(),
+            knows_leader: false.into(),
             believes_it_leads: false.into(),
         });
         tokio::spawn(etcd.clone().follow(group));
@@ -82,6 +84,7 @@ impl Etcd {
     async fn follow(self: Arc<Self>, group: Group) {
         let mut last = None;
         while let (changed, Ok(status)) = (group.role_changed(), group.status().await) {
+            self.knows_leader.store(status.leader.is_some(), Ordering::Relaxed);
             if status.leader.is_some()
                 && std::mem::replace(&mut last, status.leader) != status.leader
             {
@@ -108,7 +111,13 @@ impl Connection {
         handler: &Handler,
     ) -> BoxFuture<'static, Response<Body>> {
         let has = |behaviour| self.etcd.machine.imitates(behaviour);
-        let requires_leader = request.headers().contains_key(REQUIRES_LEADER);
+        let requires_leader = request.headers().get(REQUIRES_LEADER).is_some_and(|it| it == "true");
+        if has(LEADERLESS_TIMEOUTS)
+            && requires_leader
+            && !self.etcd.knows_leader.load(Ordering::Relaxed)
+        {
+            return leaderless::refuse(self);
+        }
         let path = request.uri().path();
         let hides_code = has(LOCK_ERRORS)
             && (path.starts_with("/v3lockpb.") || path.starts_with("/v3electionpb."));

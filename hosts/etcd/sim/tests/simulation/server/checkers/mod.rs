@@ -29,7 +29,7 @@ pub(crate) struct Call {
     /// The highest revision that the node had returned.
     pub(crate) revealed: i64,
     pub(crate) settings: Settings,
-    /// Whether the call asked to fail immediately if there is no leader.
+    /// Whether the call asked to fail before the request timeout if there is no leader.
     pub(crate) requires_leader: bool,
     /// The call's duration. It is zero unless `Connection::call` made the call.
     pub(crate) took: Duration,
