@@ -40,26 +40,59 @@ pub(crate) fn command(program: &OsStr, stop: Stop) -> Result<Command, String> {
             "a breakpoint needs gdb, which is not installed; install it, or name another debugger in {DEBUGGER}"
         ));
     }
-    if !Backtrace::force_capture().to_string().contains("debugger.rs:") {
-        return Err(
-            "this build has no debug information; use the profile `sim-debug`, as in `cargo sim-debug replay` \
-             or `cargo test --profile sim-debug`"
-                .to_owned(),
-        );
-    }
+    let script = gdb_script(&Backtrace::force_capture().to_string(), stop)?;
     // The wrapper adds the pretty printers of Rust's standard library.
     let mut command = Command::new(if is_installed("rust-gdb") { "rust-gdb" } else { "gdb" });
-    let set = format!("break -source '{}' -line {BREAKPOINT_LINE}", file!());
-    let mut script = vec!["set print thread-events off", &set, "run"];
-    if stop.is_input {
-        script.extend(["tbreak lessor::member::Member::handle_input", "continue"]);
-    }
     command.arg("--quiet").args(script.iter().flat_map(|line| ["-ex", line]));
     command.arg("--args").arg(program);
     Ok(command)
 }
 
+/// The commands that take gdb to the stop. The source lines in `backtrace` show which crates have debug information.
+fn gdb_script(backtrace: &str, stop: Stop) -> Result<Vec<String>, String> {
+    // The standard library has its lines in any build that is not stripped.
+    if !backtrace.lines().any(|line| line.contains(".rs:") && !line.contains("at /rustc/")) {
+        return Err(
+            "this build has no debug information; use the `debug:` command that a failed test prints, \
+             or the profile `sim-debug`, as in `cargo sim-debug replay`"
+                .to_owned(),
+        );
+    }
+    let simulator_has_lines = backtrace.contains("src/debugger.rs:");
+    let set = if simulator_has_lines {
+        format!("break -source '{}' -line {BREAKPOINT_LINE}", file!())
+    } else {
+        // The symbol has a hash, whose position depends on the mangling scheme.
+        "rbreak ^lessor_sim.*::debugger::breakpoint".to_owned()
+    };
+    let mut script = vec!["set print thread-events off", &set, "run"];
+    if stop.is_input && simulator_has_lines {
+        script.extend(["tbreak lessor::member::Member::handle_input", "continue"]);
+    }
+    Ok(script.into_iter().map(str::to_owned).collect())
+}
+
 fn is_installed(program: &str) -> bool {
     let path = env::var_os("PATH").unwrap_or_default();
     env::split_paths(&path).any(|directory| directory.join(program).is_file())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn script_follows_the_debug_information() {
+        let script = |location| {
+            let backtrace = format!("0: function\n  at {location}\n");
+            gdb_script(&backtrace, Stop { step: 1, is_input: true }).map(|it| it.join("; "))
+        };
+        let engine = script("./sim/src/debugger.rs:43:30").unwrap();
+        assert!(engine.contains("; break -source") && engine.ends_with("continue"), "{engine}");
+        // gdb would not find `handle_input`, so `continue` would run past the stop.
+        let package = script("./tests/counter.rs:22:10").unwrap();
+        assert!(package.contains("; rbreak") && package.ends_with("run"), "{package}");
+        assert!(script("/rustc/5980/library/std/src/rt.rs:206:18").is_err());
+        assert!(script("./nptl/pthread_create.c:442:8").is_err());
+    }
 }

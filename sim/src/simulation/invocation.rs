@@ -111,12 +111,18 @@ impl Invocation {
     /// since any others would cause a rebuild. The second is for the edits that follow.
     fn commands(&self, variable: &str) -> String {
         let arguments = arguments();
-        let is_defined = cargo_config::defines(&self.package_root, "profile", DEBUG_BUILD);
+        let packages = cargo_config::user_packages(&self.package_root);
+        let debug = if packages.is_empty() {
+            let is_defined = cargo_config::defines(&self.package_root, "profile", DEBUG_BUILD);
+            for_debug_build(arguments.clone(), is_defined)
+        } else {
+            for_debugging_packages(arguments.clone(), &packages)
+        };
         format!(
             "{variable} {}\ndebug:    {variable} {}\n          \
              This build is ready within seconds of an edit. Prefix {BREAK}=violation to stop in gdb.",
             self.test_command(&arguments),
-            self.test_command(&for_debug_build(arguments.clone(), is_defined)),
+            self.test_command(&debug),
         )
     }
 
@@ -129,26 +135,56 @@ fn arguments() -> Vec<String> {
     cargo_arguments().unwrap_or_else(guess_arguments)
 }
 
+/// Makes cargo's arguments build these packages unoptimised and with debug information. The profile stays, so that cargo
+/// reuses the other crates.
+fn for_debugging_packages(mut arguments: Vec<String>, packages: &[String]) -> Vec<String> {
+    let (profile, _) = split_profile(arguments.clone());
+    for package in packages {
+        configure(&mut arguments, &format!("profile.{profile}.package.{package}"), &DEBUG_SETTINGS);
+    }
+    arguments
+}
+
 /// Replaces the profile in cargo's arguments by the debug build's, which they then define unless the configuration does.
 fn for_debug_build(arguments: Vec<String>, is_defined: bool) -> Vec<String> {
-    let mut kept = Vec::new();
+    let (_, mut arguments) = split_profile(arguments);
+    arguments.extend(["--profile", DEBUG_BUILD].map(str::to_owned));
+    if !is_defined {
+        let table = format!("profile.{DEBUG_BUILD}");
+        configure(&mut arguments, &table, &["inherits=\"dev\""]);
+        configure(&mut arguments, &table, &DEBUG_SETTINGS);
+    }
+    arguments
+}
+
+/// Returns the profile that cargo's arguments select, and the other arguments.
+fn split_profile(arguments: Vec<String>) -> (String, Vec<String>) {
+    // The profile `test` inherits from it.
+    let mut profile = "dev".to_owned();
+    let mut others = Vec::new();
     let mut arguments = arguments.into_iter();
     while let Some(argument) = arguments.next() {
         if argument == "--profile" {
-            arguments.next();
-        } else if !matches!(&*argument, "--release" | "-r") && !argument.starts_with("--profile=") {
-            kept.push(argument);
+            profile = arguments.next().unwrap_or(profile);
+        } else if let Some(name) = argument.strip_prefix("--profile=") {
+            name.clone_into(&mut profile);
+        } else if matches!(&*argument, "--release" | "-r") {
+            "release".clone_into(&mut profile);
+        } else {
+            others.push(argument);
         }
     }
-    kept.extend(["--profile", DEBUG_BUILD].map(str::to_owned));
-    for setting in ["inherits=\"dev\"", "opt-level=0", "debug=true"].iter().filter(|_| !is_defined)
-    {
-        let setting = format!("profile.{DEBUG_BUILD}.{setting}");
-        if !kept.contains(&setting) {
-            kept.extend(["--config".to_owned(), setting]);
+    (profile, others)
+}
+
+/// Adds the settings that cargo's arguments lack. A debug command that fails thus prints itself.
+fn configure(arguments: &mut Vec<String>, table: &str, settings: &[&str]) {
+    for setting in settings {
+        let setting = format!("{table}.{setting}");
+        if !arguments.contains(&setting) {
+            arguments.extend(["--config".to_owned(), setting]);
         }
     }
-    kept
 }
 
 fn profile_directory() -> Option<PathBuf> {
@@ -179,6 +215,7 @@ fn scenario_files(directory: &Path) -> std::io::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
+const DEBUG_SETTINGS: [&str; 2] = ["opt-level=0", "debug=true"];
 const THREADS: &str = "LESSOR_SIM_THREADS";
 const BREAK: &str = "LESSOR_SIM_BREAK";
 const REPLAY: &str = "LESSOR_SIM_REPLAY";
@@ -193,6 +230,25 @@ mod tests {
             assert_eq!(profile_directory_of(program.as_ref()), Some("/build/target/sim".as_ref()));
         }
         assert_eq!(profile_directory_of("/usr/local/bin/it".as_ref()), None);
+    }
+
+    #[test]
+    fn debugging_a_package_keeps_the_profile() {
+        let convert = |line: &str| {
+            let arguments = line.split(' ').map(str::to_owned).collect();
+            for_debugging_packages(arguments, &["app".to_owned()]).join(" ")
+        };
+        for (line, profile) in [
+            ("sim-test", "dev"),
+            ("test -r", "release"),
+            ("test --profile x -p app", "x"),
+            ("test --profile=x", "x"),
+        ] {
+            let option = format!("--config profile.{profile}.package.app");
+            let expected = format!("{line} {option}.opt-level=0 {option}.debug=true");
+            assert_eq!(convert(line), expected);
+            assert_eq!(convert(&expected), expected);
+        }
     }
 
     #[test]
