@@ -16,8 +16,8 @@ use serde::{Deserialize, Serialize};
 use crate::RaftError;
 use crate::directory::Directory;
 use crate::identity::{Standing, Store, Stores};
-use crate::storage::lineage::Lineage;
-use crate::storage::stakes::Stake;
+use crate::lineage::Lineage;
+use crate::stake::Stake;
 
 /// The protocol of this release. It adds claims, and gossip for whichever member is at an address.
 pub(crate) const PROTOCOL: u16 = 8;

@@ -39,6 +39,7 @@ mod identity;
 #[doc(hidden)]
 pub mod knobs;
 mod limits;
+mod lineage;
 mod log;
 #[cfg(feature = "metrics")]
 mod metrics;
@@ -47,6 +48,7 @@ mod peer;
 mod recovery;
 mod remote;
 mod roster;
+mod stake;
 mod startup;
 mod storage;
 mod transport;

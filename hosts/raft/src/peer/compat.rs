@@ -9,8 +9,8 @@ use crate::RaftError;
 use crate::codec::{self, CARD_PROTOCOL, Card, Control, Envelope};
 use crate::directory::{Directory, Record};
 use crate::identity::{Standing, Stores};
-use crate::storage::lineage::Lineage;
-use crate::storage::stakes::Stake;
+use crate::lineage::Lineage;
+use crate::stake::Stake;
 
 /// A fence is gossip of a removal at this index, which no log reaches.
 const FENCE_INDEX: u64 = u64::MAX;

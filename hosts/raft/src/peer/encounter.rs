@@ -8,7 +8,7 @@ use super::verdict::{Encounter, Relation, Side, Verdict, decide};
 use super::{Output, Peer, Tick, compat};
 use crate::codec::{Card, Envelope, Notice};
 use crate::identity::{Mismatch, Standing};
-use crate::storage::stakes::Stake;
+use crate::stake::Stake;
 use crate::{RaftError, is_replacement_id};
 
 /// How long a member yields before it stops, in election timeouts. A follower takes up to two to notice that its leader

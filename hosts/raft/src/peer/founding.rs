@@ -8,7 +8,7 @@ use tracing::warn;
 
 use super::Peer;
 use super::bootstrap::INITIAL_BASE;
-use crate::storage::lineage::Lineage;
+use crate::lineage::Lineage;
 use crate::storage::origin::Origin;
 use crate::storage::stakes::Stakes;
 

@@ -10,8 +10,9 @@ use super::bootstrap::INITIAL_BASE;
 use super::{Founding, Peer};
 use crate::codec::Claim;
 use crate::identity::Standing;
+use crate::stake::Stake;
 use crate::storage::disk::Saved;
-use crate::storage::stakes::{Stake, Stakes};
+use crate::storage::stakes::Stakes;
 
 pub(super) struct StakeTracker {
     saved: Stakes,

@@ -1,7 +1,7 @@
 //! What a member does about a process that it has refused. docs/internals/raft.md has the same table, under "Who meets whom".
 
 use crate::identity::Standing;
-use crate::storage::stakes::Stake;
+use crate::stake::Stake;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Encounter {

@@ -26,7 +26,6 @@ use redb::{
 
 use super::journal::{self, Label, ReadError};
 use super::journal_file::JournalFile;
-use super::lineage::Lineage;
 use super::origin::Origin;
 use super::stakes::Stakes;
 use crate::RaftError;
@@ -35,6 +34,7 @@ use crate::directory::Directory;
 use crate::error::HALF_LEFT;
 use crate::identity::Stores;
 use crate::knobs;
+use crate::lineage::Lineage;
 
 const FORMAT: u64 = 3;
 const META: TableDefinition<&str, &[u8]> = RedbBackend::LOG;

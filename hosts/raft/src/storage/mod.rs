@@ -7,7 +7,7 @@ pub(crate) mod disk;
 pub(crate) mod files;
 mod journal;
 pub(crate) mod journal_file;
-pub(crate) mod lineage;
+mod lineage;
 #[cfg(test)]
 pub(crate) mod model;
 pub(crate) mod origin;

@@ -4,10 +4,10 @@ use lessor::MemberId;
 use raft::eraftpb::{Entry, HardState, SnapshotMetadata};
 
 use super::disk::{Batch, Saved, Voters};
-use super::lineage::Lineage;
 use super::stakes::Stakes;
 use crate::directory::Directory;
 use crate::identity::Stores;
+use crate::lineage::Lineage;
 
 #[derive(Clone, PartialEq, Default, Debug)]
 pub(crate) struct Model {

@@ -1,5 +1,5 @@
-//! What a group would lose if it gave way to a related one. It has a table of its own, whose one row is the format and
-//! then the [`Stakes`], in postcard.
+//! The stored [`Stakes`] of a group. They have a table of their own, whose one row is the format and then the stakes, in
+//! postcard.
 
 use std::collections::BTreeMap;
 
@@ -9,20 +9,9 @@ use serde::{Deserialize, Serialize};
 use super::row::Row;
 use crate::RaftError;
 use crate::identity::Store;
+use crate::stake::Stake;
 
 const ROW: Row = Row { table: "raft.stakes", format: 1 };
-
-/// How much depends on a group. Of two related groups, only one with the lower stake stops while it serves. Stored and
-/// sent in this layout.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug, Serialize, Deserialize)]
-pub(crate) enum Stake {
-    #[default]
-    Nothing,
-    /// The group may have acknowledged a client's write.
-    Writes,
-    /// The operator has chosen the group, by giving it more members, by resuming it, or by never stopping it.
-    Chosen,
-}
 
 /// Stored in this layout.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]

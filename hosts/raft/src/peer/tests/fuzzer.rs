@@ -10,7 +10,7 @@ use super::rivals::{self, Rivals};
 use super::words::{describe_job, describe_member, describe_packet, describe_setup};
 use super::world::{FOUNDERS, Packet, Setup, Work, World};
 use crate::limits::LogLimits;
-use crate::storage::lineage::Lineage;
+use crate::lineage::Lineage;
 
 const FUZZER: Fuzzer = Fuzzer {
     seeds: 380,

@@ -14,8 +14,9 @@ use super::stakes::{OldStake, describe_stake};
 use super::words::describe_member;
 use super::world::{Setup, World};
 use crate::RaftError;
-use crate::storage::lineage::Lineage;
-use crate::storage::stakes::{Stake, Stakes};
+use crate::lineage::Lineage;
+use crate::stake::Stake;
+use crate::storage::stakes::Stakes;
 
 /// The member that is recovered, and the ID of the new cluster's second member.
 const RECOVERED: u64 = 1;

@@ -1,7 +1,7 @@
 //! The stake of a cluster against a rival that was recovered from it. It follows from what the operator and the clients
 //! have done, by the table under "Who meets whom" in docs/internals/raft.md.
 
-use crate::storage::stakes::Stake;
+use crate::stake::Stake;
 
 /// A stake arises at one member and spreads by gossip, so for a while each member's lies between two bounds.
 #[derive(Default)]

@@ -6,10 +6,11 @@ use test_support::fuzz::Case;
 
 use crate::codec::{decode_entry, to_postcard};
 use crate::directory::Record;
+use crate::lineage::Lineage;
+use crate::stake::Stake;
 use crate::storage::disk::{Batch, Voters};
-use crate::storage::lineage::Lineage;
 use crate::storage::model::Model;
-use crate::storage::stakes::{Stake, Stakes};
+use crate::storage::stakes::Stakes;
 
 /// The index of a snapshot that the lease store never gets.
 const UNINSTALLED_INDEX: u64 = 900;

@@ -11,11 +11,11 @@ use self::files::{BLOCK_BYTES as BLOCK, Files, JOURNAL, STORE};
 use super::disk::{Batch, Voters};
 use super::files::FileSystem;
 use super::journal_file::BesideStore;
-use super::lineage::Lineage;
 use super::model::Model;
 use super::stakes::Stakes;
 use super::store::Store;
 use crate::identity::Stores;
+use crate::lineage::Lineage;
 use crate::{RaftError, Remedy};
 
 mod batches;

@@ -11,10 +11,10 @@ use super::batches::grants;
 use super::files::{JOURNAL, STORE};
 use super::fuzzer::{Machine, lease_ids};
 use super::step::Step;
+use crate::lineage::Lineage;
 use crate::recovery::{Recovery, Salvaged};
 use crate::storage::disk;
 use crate::storage::files::FileSystem as _;
-use crate::storage::lineage::Lineage;
 use crate::storage::model::Model;
 use crate::{OpenError, RaftError};
 

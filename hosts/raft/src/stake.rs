@@ -1,0 +1,15 @@
+//! What a group would lose if it gave way to a related one.
+
+use serde::{Deserialize, Serialize};
+
+/// How much depends on a group. Of two related groups, only one with the lower stake stops while it serves. Stored and
+/// sent in this layout.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug, Serialize, Deserialize)]
+pub(crate) enum Stake {
+    #[default]
+    Nothing,
+    /// The group may have acknowledged a client's write.
+    Writes,
+    /// The operator has chosen the group, by giving it more members, by resuming it, or by never stopping it.
+    Chosen,
+}
