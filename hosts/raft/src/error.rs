@@ -1,11 +1,14 @@
 //! Why a member cannot start or has ended, and what to do about it.
 
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fmt, io};
 
 use lessor::backend::BackendError;
 use lessor::driver::{DriverError, LogError};
 use lessor::{LogIndex, MemberId};
+
+use crate::advice::{Advice, Diagnosis, Reader};
+use crate::bar::{Bar, Cause};
 
 /// Why a member cannot be opened.
 #[derive(Debug, thiserror::Error)]
@@ -29,7 +32,7 @@ pub enum OpenError {
     #[error(transparent)]
     Backend(#[from] BackendError),
     /// The log in the store cannot be used.
-    #[error("{}: {}", path.display(), naming_store(&error.to_string(), path))]
+    #[error("{}: {}", path.display(), naming_store(error, path))]
     Log {
         /// The store.
         path: PathBuf,
@@ -65,15 +68,10 @@ pub enum OpenError {
 #[non_exhaustive]
 pub enum RaftError {
     /// The log could not be read or written.
-    #[error("cannot access the Raft log: {0}; check the disk and restart this member")]
     Storage(#[source] redb::Error),
     /// The log is corrupt.
-    #[error("corrupt Raft log ({0}); {REPLACE}")]
     Corrupt(String),
     /// The member did not stop cleanly, and the journal with its last entries is missing, corrupt or not its own.
-    #[error(
-        "the store's last writes are in {file}, which {why}; put the right file there. If it is lost, {REPLACE}. Without such a majority, keep what is left: start a lessor-server alone with `--force-new-cluster --salvage`, and for any other program run `lessor-raft leave --salvage STORE`"
-    )]
     Journal {
         /// The journal's path.
         file: String,
@@ -81,14 +79,8 @@ pub enum RaftError {
         why: String,
     },
     /// [`RaftLog::open`](crate::RaftLog::open) got the store of a member of [`open`](crate::open) that did not stop cleanly.
-    #[error(
-        "the store's last writes are in its journal; open it with `lessor_raft::open`, and stop it once"
-    )]
     JournalNotRead,
     /// The log lacks entries that this member has applied or acknowledged, as in an old copy of the store.
-    #[error(
-        "this member has applied or acknowledged index {expected}, but its log ends at {last}; {REPLACE}"
-    )]
     Truncated {
         /// An index that the log must have.
         expected: LogIndex,
@@ -96,9 +88,6 @@ pub enum RaftError {
         last: LogIndex,
     },
     /// The group knows this member with a different store.
-    #[error(
-        "store ID mismatch: member {peer} knows another store of member {member} than this one, which is empty, an old copy, or of a different group; {REPLACE}. If this is the original, and a copy or another group is in its way, stop those and {RESUME}"
-    )]
     StoreMismatch {
         /// The member that objects.
         peer: MemberId,
@@ -106,15 +95,10 @@ pub enum RaftError {
         member: MemberId,
     },
     /// This member was bootstrapped with a different list of members than the named peer.
-    #[error(
-        "member {0} was bootstrapped with a different list of members, from a different backup or with a different --min-revision; check the addresses, and start this member again. All founders of a group need the same list, and the same backup or none"
-    )]
     GroupMismatch(MemberId),
     /// An earlier run barred the store from its group, for this reason. [`resume`](crate::resume) lifts the bar.
-    #[error("{0}")]
     Barred(String),
     /// The store is that of a different member.
-    #[error("the store belongs to member {stored}, not {configured}; open it as member {stored}")]
     WrongMember {
         /// The member that wrote the store.
         stored: MemberId,
@@ -122,65 +106,89 @@ pub enum RaftError {
         configured: MemberId,
     },
     /// A member has the ID 0.
-    #[error("no member can have the number 0; count from 1")]
     ZeroId,
     /// [`Settings::election_ticks`](crate::Settings::election_ticks) is too low.
-    #[error("election_ticks is {0}; set it to at least 2")]
     ElectionTicks(u32),
     /// A store with leases was asked to join a group, or to bootstrap one with other members.
-    #[error(
-        "this store has leases that the other members lack; keep it, and bootstrap the group with this member alone, or restore one backup at every member"
-    )]
     NotEmpty,
     /// The store or a log entry was written by a newer release.
-    #[error("this version cannot read {0}; use a newer lessor-raft")]
     Unsupported(String),
     /// The store of a crashed member is gone, but its journal is there.
-    #[error(
-        "the store is missing, but its journal {journal} is there; put the store back. If it is lost, move the journal away; then the only member needs `lessor-raft restore BACKUP STORE`, and one of several a replacement"
-    )]
     StoreMissing {
         /// The journal's path.
         journal: String,
     },
     /// The named peer has recovered the group without this member.
-    #[error(
-        "member {0} has replaced this member's group by a recovered one, which lacks any write that only the old group has; keep this member's files, and once `lessor-raft status` shows a leader there, add it with an empty store. If the recovery was a mistake, stop that group and {RESUME}"
-    )]
     Superseded(MemberId),
     /// A store was asked to leave its group without the host tables that must apply this many commands at the end of
     /// its log.
-    #[error(
-        "its log ends with {0} commands that only its own program can apply. For a lessor-server, start it alone with --force-new-cluster, on this directory or a copy, and with --salvage if the journal is damaged; any other program must call this operation with its host tables"
-    )]
     HostCommands(usize),
     /// This store was restored or has left its group, and has taken no write since. That group still serves, and the
     /// named peer is in it.
-    #[error(
-        "this store was recovered, but its old group still serves at member {0}; {REPLACE}. To go on from this store instead, stop all old members and {RESUME}"
-    )]
     StillServing(MemberId),
     /// This member has founded a group alone, and has taken no write. The named peer is in a group that has another store
     /// at this member's address, as when a member that the group has grown from loses its disk.
-    #[error(
-        "this member has lost its store: member {0} is in a group that has another store at this address; once `lessor-raft status` shows a leader there, replace this member, with all members in its list. If that group is unrelated, stop it and {RESUME}"
-    )]
     StoreLost(MemberId),
 }
 
-/// With an empty store under its old ID, a member could vote twice in a term.
-const REPLACE: &str = "keep this member's files, and once `lessor-raft status` shows a leader among the others, replace it under a new member ID";
-const RESUME: &str = "run `lessor-raft resume` on this store";
-/// The one bar that cannot be lifted. Stores have this text, so it must not change.
-pub(crate) const HALF_LEFT: &str = "the store has half left its group; repeat that operation";
+impl fmt::Display for RaftError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&Diagnosis::from(self).render(Reader::Any(None)))
+    }
+}
 
-/// Puts the store's path into the commands of a message, so that they can be pasted into a shell.
-#[must_use]
-pub fn naming_store(message: &str, store: &Path) -> String {
-    let path = std::path::absolute(store).unwrap_or_else(|_| store.to_owned());
-    let quoted = path.display().to_string().replace('\'', r"'\''");
-    let message = message.replace("resume` on this store", "resume STORE`");
-    message.replace(" STORE`", &format!(" '{quoted}'`"))
+impl From<&RaftError> for Diagnosis {
+    fn from(error: &RaftError) -> Self {
+        let diagnosis = Self::new(error.condition());
+        let reconfigure = |how: &str| diagnosis.clone().advise(Advice::Reconfigure(how.into()));
+        match error {
+            RaftError::Storage(_) => diagnosis.advise_after("check the disk and", Advice::Restart),
+            RaftError::Corrupt(_) | RaftError::Truncated { .. } => diagnosis.advise_replacement(),
+            RaftError::Journal { .. } => diagnosis
+                .advise(Advice::PutJournalBack)
+                .advise_after("If it is lost,", Advice::Replace)
+                .advise_after("Without such a majority, keep what is left:", Advice::Salvage),
+            RaftError::StoreMissing { .. } => diagnosis
+                .advise(Advice::PutStoreBack)
+                .advise_after("If it is lost,", Advice::Replace)
+                .advise_after("If it is the only member,", Advice::Restore),
+            // An emptied member founds a group of all listed members, which differs from one that was restored or has grown.
+            RaftError::GroupMismatch(_) => diagnosis
+                .advise_after(
+                    "all founders of a group need the same list, and the same backup or none. Check the addresses, and",
+                    Advice::Restart,
+                )
+                .advise_after(
+                    "If the group has served before and this member has lost its store,",
+                    Advice::ReplaceEmpty,
+                ),
+            RaftError::StoreMismatch { .. }
+            | RaftError::Superseded(_)
+            | RaftError::StillServing(_)
+            | RaftError::StoreLost(_) => error.to_bar().diagnosis(),
+            // The text is a whole message. `Recovery::diagnose_bar` has its values.
+            RaftError::Barred(_) => diagnosis,
+            RaftError::JournalNotRead => {
+                reconfigure("open it with `lessor_raft::open`, and stop it once")
+            }
+            RaftError::WrongMember { stored, .. } => {
+                reconfigure(&format!("open it as member {stored}"))
+            }
+            RaftError::ZeroId => reconfigure("count from 1"),
+            RaftError::ElectionTicks(_) => reconfigure("set it to at least 2"),
+            RaftError::NotEmpty => reconfigure(
+                "keep it, and bootstrap the group with this member alone, or restore one backup at every member",
+            ),
+            RaftError::Unsupported(_) => diagnosis.advise(Advice::Upgrade),
+            RaftError::HostCommands(_) => diagnosis.advise(Advice::ForceWithHost),
+        }
+    }
+}
+
+/// Returns the message of a log's error, with commands that name the store.
+fn naming_store(error: &LogError, store: &Path) -> String {
+    let render = |error: &RaftError| Diagnosis::from(error).render(Reader::Any(Some(store)));
+    error.downcast_ref().map_or_else(|| error.to_string(), render)
 }
 
 /// What brings a failed member back.
@@ -251,22 +259,65 @@ impl RaftError {
         }
     }
 
-    /// Returns the error for a store that is barred with this text. Advice that an earlier release stored is replaced,
-    /// because it may say to discard the only full copy.
-    pub(crate) fn barred(why: String) -> Self {
-        if why == HALF_LEFT || why.contains(RESUME) {
-            return Self::Barred(why);
+    fn condition(&self) -> String {
+        match self {
+            Self::Storage(error) => format!("cannot access the Raft log: {error}"),
+            Self::Corrupt(what) => format!("corrupt Raft log ({what})"),
+            Self::Journal { file, why } => {
+                format!("the store's last writes are in {file}, which {why}")
+            }
+            Self::JournalNotRead => "the store's last writes are in its journal".into(),
+            Self::Truncated { expected, last } => format!(
+                "this member has applied or acknowledged index {expected}, but its log ends at {last}"
+            ),
+            Self::StoreMismatch { peer, member } => format!(
+                "store ID mismatch: member {peer} knows another store of member {member} than this one, which is empty, an old copy, or of a different group"
+            ),
+            Self::GroupMismatch(peer) => format!(
+                "member {peer} was bootstrapped with a different list of members, from a different backup or with a different --min-revision"
+            ),
+            Self::Barred(message) => message.clone(),
+            Self::WrongMember { stored, configured } => {
+                format!("the store belongs to member {stored}, not {configured}")
+            }
+            Self::ZeroId => "no member can have the number 0".into(),
+            Self::ElectionTicks(ticks) => format!("election_ticks is {ticks}"),
+            Self::NotEmpty => "this store has leases that the other members lack".into(),
+            Self::Unsupported(what) => format!("this version cannot read {what}"),
+            Self::StoreMissing { journal } => {
+                format!("the store is missing, but its journal {journal} is there")
+            }
+            Self::Superseded(peer) => format!(
+                "member {peer} has replaced this member's group by a recovered one, which lacks any write that only the old group has"
+            ),
+            Self::HostCommands(count) => {
+                format!("its log ends with {count} commands that only its own program can apply")
+            }
+            Self::StillServing(peer) => {
+                format!("this store was recovered, but its old group still serves at member {peer}")
+            }
+            Self::StoreLost(peer) => format!(
+                "this member has lost its store: member {peer} is in a group that has another store at this address"
+            ),
         }
-        let cause = why.split_once("; ").map_or(&*why, |(cause, _)| cause);
-        if cause.starts_with("this store was recovered") {
-            return Self::Barred(format!(
-                "{cause}, and each may have writes that the other lacks; to keep this store's, stop all old members and {RESUME}. Replacing this member loses them"
-            ));
-        }
-        let cause = cause.trim_start_matches("this member was removed: ");
-        Self::Barred(format!(
-            "{cause}; {REPLACE}. If this is its newest store, and a copy or another group was in its way, stop those and {RESUME}"
-        ))
+    }
+
+    /// The bar of a member that a peer's message has stopped with this error.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "no other error has advice for a bar")]
+    pub(crate) fn to_bar(&self) -> Bar {
+        let cause = match self {
+            Self::Truncated { .. } => Cause::Truncated,
+            Self::StoreMismatch { .. } => Cause::StoreMismatch,
+            Self::StoreLost(_) => Cause::StoreLost,
+            Self::Superseded(_) => Cause::Superseded,
+            Self::StillServing(_) => Cause::StillServing,
+            _ => Cause::Other,
+        };
+        Bar { cause, condition: self.condition() }
+    }
+
+    pub(crate) fn barred(bar: &Bar, store: Option<&Path>) -> Self {
+        Self::Barred(bar.diagnosis().render(Reader::Any(store)))
     }
 
     pub(crate) fn storage(error: redb::Error) -> Self {
@@ -293,23 +344,5 @@ impl OpenError {
             Self::Listen { .. } => Remedy::Restart,
             Self::Engine(error) => Remedy::of(error),
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn recovered_store_that_release_0_1_4_has_barred_may_have_writes() {
-        let barred = |why: String| RaftError::barred(why).to_string();
-        let today = RaftError::StillServing(MemberId(2)).to_string();
-        assert_eq!(barred(today.clone()), today);
-        let released = today.replace(RESUME, "run `lessor-raft resume STORE`");
-        let advice = naming_store(&barred(released), Path::new("/it's"));
-        assert!(
-            advice.ends_with(r"resume '/it'\''s'`. Replacing this member loses them"),
-            "{advice}"
-        );
     }
 }

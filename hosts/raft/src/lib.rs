@@ -26,6 +26,8 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 mod admin;
+mod advice;
+mod bar;
 mod codec;
 mod config;
 mod directory;
@@ -79,8 +81,8 @@ pub use redb;
 /// What `lessor-sim` and our programs need to run a member on a real or a simulated machine. Not a stable API.
 #[doc(hidden)]
 pub mod machine {
+    pub use crate::advice::{Advice, Diagnosis, Reader};
     pub use crate::codec::to_oldest_protocol;
-    pub use crate::error::naming_store;
     pub use crate::open::open_on;
     pub use crate::peer::{SavedLog, Stats};
     pub use crate::recovery::{Recovery, detach};

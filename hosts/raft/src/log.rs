@@ -263,8 +263,8 @@ impl<R: Runtime, T: Transport> RaftLog<R, T> {
                         return Err(error);
                     }
                     let store = self.store.clone();
-                    let why = error.to_string();
-                    self.barring = Some((Box::pin(self.runtime.run_blocking(move || store.bar(&why))), error));
+                    let bar = error.to_bar();
+                    self.barring = Some((Box::pin(self.runtime.run_blocking(move || store.bar(&bar))), error));
                 }
             }
             () = self.runtime.sleep_until(self.next_tick) => {}

@@ -10,8 +10,9 @@ use lessor::driver::{LogError, LogEvent};
 use lessor::{Command, Instant, LogIndex, Member, MemberInput, Output, StateAt, Transaction};
 use redb::Database;
 
+use crate::advice::Diagnosis;
+use crate::bar::Bar;
 use crate::config::DEFAULT_CACHE_BYTES;
-use crate::error::HALF_LEFT;
 use crate::peer::SavedLog;
 use crate::storage::backup::{self, NewFile, last_group};
 use crate::storage::disk;
@@ -217,6 +218,12 @@ impl Recovery {
         disk::lift_bar(&open_existing(&*self.files, path)?.database()).map_err(failed(path))
     }
 
+    /// Returns why a store is barred and what to do about it, or `None` if it has no bar.
+    pub fn diagnose_bar(&self, path: &Path) -> Result<Option<Diagnosis>, OpenError> {
+        let bar = disk::saved_bar(&open_existing(&*self.files, path)?.database());
+        Ok(bar.map_err(failed(path))?.as_ref().map(Bar::diagnosis))
+    }
+
     /// The applied index of a store, and its log if it is in a group.
     pub fn inspect(&self, path: &Path) -> Result<(LogIndex, Option<SavedLog>), OpenError> {
         let mut store = open_existing(&*self.files, path)?.synced_by_host();
@@ -282,7 +289,7 @@ impl Recovery {
             let applied = apply(&mut *store.leases, &state, events, &mut has_committed);
             // redb keeps those commits when it closes.
             if applied.is_err() && has_committed {
-                let _ = disk::bar(&store.database, HALF_LEFT);
+                let _ = disk::bar(&store.database, &Bar::half_left());
             }
             applied?;
         } else if self.salvages && store.journal.open().is_ok() {

@@ -13,7 +13,7 @@ use crate::LogIndex;
 #[non_exhaustive]
 pub enum BackendError {
     /// The file is not a lease store.
-    #[error("{}: not a lease store ({found}); use a different path, or move this one away", path.display())]
+    #[error("{}; use a different path, or move this one away", self.condition())]
     Foreign {
         /// The file.
         path: PathBuf,
@@ -21,10 +21,7 @@ pub enum BackendError {
         found: String,
     },
     /// The store was written by a newer version of this crate.
-    #[error(
-        "{}: lease store of format {found}, but this version reads up to format {supported}; use a newer lessor",
-        path.display()
-    )]
+    #[error("{}; use a newer lessor", self.condition())]
     Newer {
         /// The file.
         path: PathBuf,
@@ -34,7 +31,7 @@ pub enum BackendError {
         supported: u64,
     },
     /// The file is a lease store, but corrupt.
-    #[error("{}: corrupt lease store ({what}); restore it from a backup, nothing was changed", path.display())]
+    #[error("{}; restore it from a backup, nothing was changed", self.condition())]
     Damaged {
         /// The file.
         path: PathBuf,
@@ -43,10 +40,7 @@ pub enum BackendError {
     },
     /// The file was removed, renamed, overwritten or restored from a backup while the store was
     /// open, so further commits would be lost. Earlier commits may be gone with the file.
-    #[error(
-        "{}: the lease store was removed or modified while open ({what}); find the cause, then reopen it",
-        path.display()
-    )]
+    #[error("{}; find the cause, then reopen it", self.condition())]
     Replaced {
         /// The file.
         path: PathBuf,
@@ -55,16 +49,13 @@ pub enum BackendError {
     },
     /// The store belongs to a cluster member: its log is [in the same
     /// file](super::RedbBackend::LOG), but this engine would use a different log.
-    #[error(
-        "{}: the lease store belongs to a member of a group; open it as one, or take it out of the group first",
-        path.display()
-    )]
+    #[error("{}; open it as one, or take it out of the group first", self.condition())]
     OfGroup {
         /// The file.
         path: PathBuf,
     },
     /// The store is already open, in this process or another.
-    #[error("{}: the lease store is open elsewhere; stop the other process first", path.display())]
+    #[error("{}; stop the other process first", self.condition())]
     Locked {
         /// The file.
         path: PathBuf,
@@ -104,5 +95,34 @@ impl BackendError {
     /// ```
     pub fn other(error: impl Into<Box<dyn Error + Send + Sync>>) -> Self {
         Self::Other(error.into())
+    }
+
+    /// What is wrong, without the advice, for a host that gives its own. Not a stable API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn condition(&self) -> String {
+        match self {
+            Self::Foreign { path, found } => {
+                format!("{}: not a lease store ({found})", path.display())
+            }
+            Self::Newer { path, found, supported } => format!(
+                "{}: lease store of format {found}, but this version reads up to format {supported}",
+                path.display()
+            ),
+            Self::Damaged { path, what } => {
+                format!("{}: corrupt lease store ({what})", path.display())
+            }
+            Self::Replaced { path, what } => format!(
+                "{}: the lease store was removed or modified while open ({what})",
+                path.display()
+            ),
+            Self::OfGroup { path } => {
+                format!("{}: the lease store belongs to a member of a group", path.display())
+            }
+            Self::Locked { path } => {
+                format!("{}: the lease store is open elsewhere", path.display())
+            }
+            Self::Io { .. } | Self::OutOfOrder { .. } | Self::Other(_) => self.to_string(),
+        }
     }
 }

@@ -17,12 +17,10 @@ pub enum DriverError {
     #[error(transparent)]
     Backend(#[from] BackendError),
     /// The stored state, or a snapshot from the log, is inconsistent.
-    #[error("the lease state is inconsistent: {0}; restore the store from a backup")]
+    #[error("{}; restore the store from a backup", self.condition())]
     State(#[from] SnapshotError),
     /// The stored state is consistent, but does not match the stored digest.
-    #[error(
-        "lease state digest mismatch: computed {found}, stored {stored}; restore the store from a backup"
-    )]
+    #[error("{}; restore the store from a backup", self.condition())]
     Digest {
         /// The stored digest.
         stored: Digest,
@@ -35,11 +33,26 @@ pub enum DriverError {
     /// The engine was ended by [`Handle::abort`](super::Handle::abort), or its task is gone: it was aborted, it
     /// panicked, or its runtime was shut down. A commit in flight may still reach the store. Until then the store stays
     /// locked.
-    #[error("the lease engine was aborted, or its task was dropped; reopen it")]
+    #[error("{}; reopen it", self.condition())]
     Aborted,
 }
 
 impl DriverError {
+    /// What is wrong, without the advice, for a host that gives its own. Not a stable API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn condition(&self) -> String {
+        match self {
+            Self::Backend(error) => error.condition(),
+            Self::State(error) => format!("the lease state is inconsistent: {error}"),
+            Self::Digest { stored, found } => {
+                format!("lease state digest mismatch: computed {found}, stored {stored}")
+            }
+            Self::Aborted => "the lease engine was aborted, or its task was dropped".to_owned(),
+            Self::Config(_) | Self::Log(_) => self.to_string(),
+        }
+    }
+
     pub(super) fn of_replica(error: ReplicaError) -> Self {
         match error {
             ReplicaError::Config(error) => Self::Config(error),

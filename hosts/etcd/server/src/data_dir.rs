@@ -4,7 +4,9 @@ use std::io::{self, Read as _};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use lessor_raft::machine::FileSystem;
+use lessor_raft::machine::{Advice, Diagnosis, FileSystem};
+
+use crate::Failure;
 
 pub(crate) const STORE: &str = "lessor.redb";
 pub(crate) const JOURNAL: &str = "lessor.redb.journal";
@@ -75,12 +77,12 @@ impl DataDir {
     }
 
     /// Returns the cluster token for a start without `--initial-cluster-token`.
-    pub(crate) fn token(&self) -> Result<String, String> {
+    pub(crate) fn token(&self) -> Result<String, Failure> {
         let stored = if self.has(STORE)? { self.read(TOKEN)? } else { None };
         let token = stored.as_deref().map_or(Some(DEFAULT_TOKEN), parse_token);
         token.map(str::to_owned).ok_or_else(|| {
-            let path = self.path.join(TOKEN);
-            format!("{}: expected `1 TOKEN`; pass --initial-cluster-token", path.display())
+            let diagnosis = Diagnosis::new("expected `1 TOKEN`").in_file(&self.path.join(TOKEN));
+            Failure::new(&diagnosis.advise(Advice::SetToken), &self.path.join(STORE))
         })
     }
 

@@ -85,7 +85,7 @@ fn compact(
 
 /// Reopens the engine, with retries. The store or the peer port may be in use for a while, for example by a backup that
 /// is still being copied.
-async fn reopen(stopped: &Engine, config: &Config, replica: &Replica) -> Result<Engine, String> {
+async fn reopen(stopped: &Engine, config: &Config, replica: &Replica) -> Result<Engine, Failure> {
     let mut retries = 0..REOPEN_RETRIES;
     loop {
         match stopped.reopen(config, replica).await {

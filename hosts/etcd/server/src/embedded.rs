@@ -16,6 +16,7 @@ use tokio::sync::Semaphore;
 use crate::config::Config;
 pub use crate::connection::{Handler, Interceptor};
 use crate::engine::Engine;
+pub use crate::failure::Failure;
 use crate::service::{Process, Service};
 use crate::{connection, lifecycle};
 
@@ -105,14 +106,13 @@ pub struct Started {
 }
 
 /// Runs the server until its member ends, `terminated` completes or `connections` ends. It serves those connections
-/// besides its ports, each through its interceptor. `on_start` is called again after each defragmentation. The error is
-/// the program's last message.
+/// besides its ports, each through its interceptor. `on_start` is called again after each defragmentation.
 pub async fn run<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
     Options { config, process, member }: Options,
     connections: impl Stream<Item = (S, Option<Interceptor>)>,
     mut on_start: impl FnMut(Started),
     terminated: impl Future<Output = ()>,
-) -> Result<(), String> {
+) -> Result<(), Failure> {
     let listeners = listen(&config).await?;
     let permits =
         Arc::new(Semaphore::new((config.max_connections as usize).min(Semaphore::MAX_PERMITS)));
@@ -128,9 +128,7 @@ pub async fn run<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
         });
     };
     let accept = |service| accept(listeners, connections, service);
-    let ended =
-        lifecycle::run(config, engine, process, permits.clone(), accept, on_engine, terminated);
-    ended.await.map_err(|failure| failure.message)
+    lifecycle::run(config, engine, process, permits.clone(), accept, on_engine, terminated).await
 }
 
 /// Returns a stream that never yields a connection, for a server that serves only its ports.

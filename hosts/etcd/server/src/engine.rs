@@ -11,7 +11,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
 use crate::config::Config;
-use crate::{remedy, revision};
+use crate::{Failure, remedy, revision};
 
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -106,9 +106,11 @@ impl Engine {
     }
 
     /// Stops the engine. A leader transfers its leadership first.
-    pub(crate) async fn stop(&self, config: &Config) -> Result<(), String> {
+    pub(crate) async fn stop(&self, config: &Config) -> Result<(), Failure> {
         let Ok(stopped) = timeout(STOP_TIMEOUT, self.handle.stop()).await else {
-            return Err(format!("the store did not close within {STOP_TIMEOUT:?}; check the disk"));
+            return Err(
+                format!("the store did not close within {STOP_TIMEOUT:?}; check the disk").into()
+            );
         };
         stopped.map_err(|error| remedy::of_exit(&error, config))
     }

@@ -3,12 +3,13 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::path::Path;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use lessor::driver::DriverError;
 use lessor::{LogIndex, MemberId};
-use lessor_raft::machine::Recovery;
+use lessor_raft::machine::{Advice, Diagnosis, Recovery};
 use lessor_raft::{OpenError, RaftError, Refusal, Roster, is_replacement_id};
 use tracing::{info, warn};
 
@@ -53,29 +54,29 @@ pub(crate) async fn resolve(config: &mut Config) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns an error message with the remedy, if the store does not open because the file with its ID is lost, corrupt,
+/// Returns the failure with its advice, if the store does not open because the file with its ID is lost, corrupt,
 /// or left over from an earlier store.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the enum is non-exhaustive")]
-pub(crate) fn explain(config: &Config, error: &OpenError) -> Option<String> {
+pub(crate) fn explain(config: &Config, error: &OpenError) -> Option<Failure> {
     let (OpenError::Log { error: cause, .. } | OpenError::Engine(DriverError::Log(cause))) = error
     else {
         return None;
     };
-    let name = &config.own.name;
-    let path = config.directory().join(FILE);
-    let path = path.display();
-    let store = config.raft.path.display();
-    match cause.downcast_ref()? {
-        RaftError::WrongMember { stored, configured } if is_replacement_id(*stored) => {
-            Some(format!(
-                "{store}: the store belongs to member {stored}, not {configured}; if it is that of {name:?}, write the line `1 {stored} {name}` to {path}"
-            ))
+    let cause: &RaftError = cause.downcast_ref()?;
+    let diagnosis = Diagnosis::new(Diagnosis::from(cause).condition()).in_file(&config.raft.path);
+    let diagnosis = match cause {
+        RaftError::WrongMember { stored, .. } if is_replacement_id(*stored) => {
+            let line = format!("1 {stored} {}", config.own.name);
+            let advice = Advice::WriteLine(config.directory().join(FILE), line);
+            diagnosis.advise_after("if --name and --data-dir are right,", advice)
         }
-        RaftError::NotEmpty if config.raft.joins => Some(format!(
-            "{store}: this store has leases that the other members lack; a restored member needs --initial-cluster-state=new, and only the store in its data directory"
-        )),
-        _ => None,
-    }
+        RaftError::NotEmpty if config.raft.joins => {
+            let how = "a restored member needs --initial-cluster-state=new, and only the store in its data directory";
+            diagnosis.advise(Advice::Reconfigure(how.into()))
+        }
+        _ => return None,
+    };
+    Some(Failure::new(&diagnosis, &config.raft.path))
 }
 
 /// Fails if a majority of the members have another token. If this member's store has served with its token, their names
@@ -96,7 +97,11 @@ pub(crate) async fn check_token(config: &Config, roster: &Roster) -> Result<(), 
     let asked = join_all(addresses.iter().flatten().map(|address| ask(address))).await;
     let refusals =
         Vec::from_iter(asked.iter().filter_map(|result| other_token(result.as_ref().err()?)));
-    if 2 * refusals.len() > addresses.len() { Err(wrong_token(refusals[0])) } else { Ok(()) }
+    if 2 * refusals.len() > addresses.len() {
+        Err(wrong_token(config, refusals[0]))
+    } else {
+        Ok(())
+    }
 }
 
 /// Fails if this founder can never bootstrap, because at least half of the founders' addresses belong to a cluster without
@@ -114,13 +119,11 @@ pub(crate) async fn check_founder(config: &Config, mut own: Roster) -> Result<()
     if 2 * replies.values().flatten().filter(excludes).count() < config.raft.members.len() {
         return Ok(());
     }
-    Err(format!(
-        "member {:?} has an empty store with the ID {id}, but its peers run a cluster without that store; delete {}, and \
-        replace the member (docs/operate/recovery.md#replace-a-member)",
-        config.own.name,
-        config.directory().display()
-    )
-    .into())
+    let diagnosis = Diagnosis::new(format!(
+        "member {:?} has an empty store with the ID {id}, but its peers run a cluster without that store",
+        config.own.name
+    ));
+    Err(Failure::new(&diagnosis.advise(Advice::ReplaceEmpty), &config.raft.path))
 }
 
 /// Finds the ID for this member, whose data directory is empty, by asking its peers.
@@ -141,7 +144,7 @@ async fn discover(config: &mut Config) -> Result<MemberId, Failure> {
             return Ok(first);
         }
         if let Some(refusal) = errors.iter().find_map(|error| other_token(error)) {
-            return Err(wrong_token(refusal));
+            return Err(wrong_token(config, refusal));
         }
         if !std::mem::replace(&mut has_warned, true) {
             let errors = Vec::from_iter(errors.iter().map(ToString::to_string)).join("; ");
@@ -151,16 +154,16 @@ async fn discover(config: &mut Config) -> Result<MemberId, Failure> {
     };
     let id = choose(&roster, first, &address).map_err(|lost| {
         let name = &config.own.name;
-        let restart = if replies.values().flatten().all(|roster| roster.committed.0 <= 1) {
-            ". If `lessor-raft status` shows the last index 1 at all other members, the cluster has no data, and can start over from empty data directories"
-        } else {
-            ""
-        };
-        format!(
-            "member {name:?} (ID {lost}, in hexadecimal {:x}) has lost its store, and must not vote again; remove \
-            it with `lessor-raft member remove` or `etcdctl member remove`, then start it and add it again{restart}",
+        let condition = format!(
+            "member {name:?} (ID {lost}, in hexadecimal {:x}) has lost its store, and must not vote again",
             lost.0
-        )
+        );
+        let mut diagnosis = Diagnosis::new(condition).advise(Advice::ReplaceEmpty);
+        if replies.values().flatten().all(|roster| roster.committed.0 <= 1) {
+            let lead = "If `lessor-raft status` shows the last index 1 at all other members, the cluster has no data, and can";
+            diagnosis = diagnosis.advise_after(lead, Advice::StartOver);
+        }
+        Failure::new(&diagnosis, &config.raft.path)
     })?;
     // The cluster runs without this member, so the member must not bootstrap it, whatever --initial-cluster-state says.
     if roster.get(id).is_none() {
@@ -224,26 +227,34 @@ fn other_token(error: &io::Error) -> Option<&Refusal> {
     Refusal::of(error).filter(|refusal| refusal.is_other_group())
 }
 
-fn wrong_token(refusal: &Refusal) -> Failure {
-    Failure::flags(format!(
-        "the cluster has another token, and its members reply: {refusal}; correct --initial-cluster-token"
-    ))
+fn wrong_token(config: &Config, refusal: &Refusal) -> Failure {
+    let diagnosis =
+        Diagnosis::new(format!("the cluster has another token, and its members reply: {refusal}"));
+    Failure::flags(Failure::new(&diagnosis.advise(Advice::SetToken), &config.raft.path))
 }
 
-fn parse(text: &str, name: &str) -> Result<MemberId, String> {
+fn parse(text: &str, name: &str, file: &Path) -> Result<MemberId, Diagnosis> {
+    let delete = Advice::Delete(file.to_owned());
     let fields = text.strip_prefix("1 ").and_then(|rest| rest.strip_suffix('\n')?.split_once(' '));
     match fields.and_then(|(id, stored)| Some((id.parse().ok()?, stored))) {
         Some((id, stored)) if stored == name => Ok(MemberId(id)),
-        Some((_, stored)) => Err(format!("the store is that of {stored:?}, not {name:?}; check --name and --data-dir; if they are right, delete it")),
-        None => Err("expected `1 ID NAME`; run a newer release if one has written it, or else delete it, and the next start gives its content".to_owned()),
+        Some((_, stored)) => {
+            Err(Diagnosis::new(format!("the store is that of {stored:?}, not {name:?}"))
+                .advise(Advice::Reconfigure("check --name and --data-dir".into()))
+                .advise_after("If they are right,", delete))
+        }
+        None => Err(Diagnosis::new("expected `1 ID NAME`")
+            .advise_after("if it has a later format,", Advice::Upgrade)
+            .advise_after("Otherwise the next start gives its content, once you", delete)),
     }
 }
 
 /// Returns the ID in the file, unless it is corrupt. A recovery would adopt a corrupt ID, and new members would not find this
 /// one under it. A store that has already adopted such an ID keeps it.
-fn stored_id(config: &Config, text: &str) -> Result<MemberId, String> {
-    let in_file = |error| format!("{}: {error}", config.directory().join(FILE).display());
-    let id = parse(text, &config.own.name).map_err(in_file)?;
+fn stored_id(config: &Config, text: &str) -> Result<MemberId, Failure> {
+    let file = config.directory().join(FILE);
+    let in_file = |it: Diagnosis| Failure::new(&it.in_file(&file), &config.raft.path);
+    let id = parse(text, &config.own.name, &file).map_err(in_file)?;
     if is_replacement_id(id) {
         return Ok(id);
     }
@@ -252,9 +263,13 @@ fn stored_id(config: &Config, text: &str) -> Result<MemberId, String> {
         Ok((_, Some(log))) if log.member == id => Ok(id),
         // A salvage expects damage, and needs no ID from the file.
         Err(error) if !config.salvages => Err(remedy::of_open(&error, config)),
-        Ok(_) | Err(_) => Err(in_file(format!(
-            "the file is corrupt, because {id} is no replacement ID; delete it, and the next start gives its content"
-        ))),
+        Ok(_) | Err(_) => Err(in_file(
+            Diagnosis::new(format!("the file is corrupt, because {id} is no replacement ID"))
+                .advise_after(
+                    "the next start gives its content, once you",
+                    Advice::Delete(file.clone()),
+                ),
+        )),
     }
 }
 
@@ -265,8 +280,9 @@ mod tests {
     #[test]
     fn a_file_of_format_1_is_read() {
         let text = include_str!("../tests/fixtures/member-id-1");
-        assert_eq!(parse(text, "lessor 1"), Ok(MemberId(4_611_686_018_427_387_911)));
-        assert!(parse(text, "lessor").unwrap_err().contains("\"lessor 1\""));
-        assert!(parse("2 7 a\n", "a").unwrap_err().contains("newer release"));
+        let parse = |text, name| parse(text, name, FILE.as_ref());
+        assert_eq!(parse(text, "lessor 1").unwrap(), MemberId(4_611_686_018_427_387_911));
+        assert!(parse(text, "lessor").unwrap_err().condition().contains("\"lessor 1\""));
+        assert_eq!(parse("2 7 a\n", "a").unwrap_err().advice()[0], Advice::Upgrade);
     }
 }

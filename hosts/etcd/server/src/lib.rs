@@ -6,6 +6,7 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use self::failure::Failure;
 #[cfg(not(lessor_sim_no_cli))]
 #[doc(hidden)]
 pub use self::program::main;
@@ -19,6 +20,7 @@ mod defrag;
 #[doc(hidden)]
 pub mod embedded;
 mod engine;
+mod failure;
 mod identity;
 #[doc(hidden)]
 pub mod knobs;
@@ -37,25 +39,6 @@ mod series;
 mod service;
 mod status;
 mod url;
-
-/// Why the server exits.
-struct Failure {
-    code: u8,
-    message: String,
-}
-
-impl Failure {
-    /// A failure that the flags cause, so that a restart with the same flags would not help.
-    fn flags(message: String) -> Self {
-        Self { code: 2, message }
-    }
-}
-
-impl From<String> for Failure {
-    fn from(message: String) -> Self {
-        Self { code: 1, message }
-    }
-}
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)

@@ -88,7 +88,7 @@ async fn prepare(config: &mut Config) -> Result<(), Failure> {
     })?;
     // Check this before the ID is resolved, which would mistake a directory without a store for a new one.
     reject_orphaned_journal(&directory.files, &config.raft.path)
-        .map_err(|error| error.to_string())?;
+        .map_err(|error| remedy::of_open(&error, config))?;
     identity::resolve(config).await?;
     if !config.data_dir.has(STORE)? {
         config.data_dir.save_token(&config.raft.group)?;
@@ -99,7 +99,7 @@ async fn prepare(config: &mut Config) -> Result<(), Failure> {
     Ok(())
 }
 
-fn force_new_cluster(config: &Config) -> Result<(), String> {
+fn force_new_cluster(config: &Config) -> Result<(), Failure> {
     warn!("--force-new-cluster: leaving the old cluster; start without this flag next time");
     // Log indexes are the native clients' fencing tokens, and the lost members may have got further.
     let min_index = LogIndex(if config.keeps_revision { 0 } else { config.platform.unix_micros() });
@@ -133,13 +133,13 @@ impl Running {
         if config.forces_new_cluster
             && let Err(error) = config.data_dir.set(FORCED, Some(""))
         {
-            return Err(engine.stop(&config).await.err().unwrap_or(error).into());
+            return Err(engine.stop(&config).await.err().unwrap_or(error.into()));
         }
         let _ = config.data_dir.set(REMOVED, None);
         let status = match engine.group.status().await {
             Ok(status) => status,
             Err(error) => {
-                return Err(engine.stop(&config).await.err().unwrap_or(error.to_string()).into());
+                return Err(engine.stop(&config).await.err().unwrap_or(error.to_string().into()));
             }
         };
         info!(
@@ -163,7 +163,7 @@ impl Running {
         let directory = &self.service.config.data_dir;
         let stopped = service.stop().await;
         if !service.engine().has_data_dir() {
-            return stopped.map_err(Failure::from).and(ended);
+            return stopped.and(ended);
         }
         let rejected = service.engine().rejected().await;
         let is_unused = self.is_new && !service.was_healthy() && service.status().term.0 <= 1;
@@ -179,6 +179,6 @@ impl Running {
             Ok(())
         };
         cleaned.unwrap_or_else(|error| warn!("{error}"));
-        stopped.map_err(Failure::from).and(ended)
+        stopped.and(ended)
     }
 }

@@ -1,78 +1,112 @@
-//! The message with which a member exits: the condition, and one remedy in the server's terms.
+//! The advice for the libraries' errors, in the server's terms.
 
+use lessor::LogIndex;
 use lessor::backend::BackendError;
 use lessor::driver::{DriverError, LogError};
-use lessor_raft::machine::naming_store;
+use lessor_raft::machine::{Advice, Diagnosis, Recovery};
 use lessor_raft::{OpenError, RaftError, Remedy};
 
+use crate::Failure;
 use crate::config::Config;
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "the enum is non-exhaustive")]
-pub(crate) fn of_open(error: &OpenError, config: &Config) -> String {
-    let message = error.to_string();
+pub(crate) fn of_open(error: &OpenError, config: &Config) -> Failure {
+    let diagnosis = match error {
+        OpenError::Log { path, error } => {
+            of_bar(error, config).unwrap_or_else(|| of_log(error)).in_file(path)
+        }
+        OpenError::Engine(error) => of_driver(error),
+        OpenError::Backend(cause) => of_backend(cause, error.remedy()),
+        // These are about addresses and certificates, and their messages suit any program.
+        _ => return error.to_string().into(),
+    };
+    Failure::new(&diagnosis, &config.raft.path)
+}
+
+pub(crate) fn of_exit(error: &DriverError, config: &Config) -> Failure {
+    Failure::new(&of_driver(error), &config.raft.path)
+}
+
+/// [`RaftError::Barred`] has only a message, so the cause comes from the store.
+fn of_bar(error: &LogError, config: &Config) -> Option<Diagnosis> {
+    let RaftError::Barred(_) = error.downcast_ref()? else { return None };
+    let recovery = Recovery { files: config.platform.files(), ..Recovery::new(LogIndex(0)) };
+    recovery.diagnose_bar(&config.raft.path).ok()?
+}
+
+fn of_driver(error: &DriverError) -> Diagnosis {
     match error {
-        OpenError::Log { error: cause, .. } | OpenError::Engine(DriverError::Log(cause)) => {
-            of_log(message, cause, config)
-        }
-        // In a data directory only the store has this file name, so a file that looks foreign is truncated or corrupt.
-        OpenError::Backend(BackendError::Foreign { .. }) => {
-            advise(message, Remedy::Replace, config)
-        }
-        // This process may hold the lock itself, if it failed to close the store for a defragmentation.
-        OpenError::Backend(BackendError::Locked { path, .. }) => format!(
-            "{}: the lease store is open elsewhere; stop any other process that uses it, and restart this member",
-            path.display()
-        ),
-        OpenError::Listen { .. } => message,
-        error => advise(message, error.remedy(), config),
+        DriverError::Log(cause) => of_log(cause),
+        DriverError::Backend(cause) => of_backend(cause, Remedy::of(error)),
+        DriverError::Config(_)
+        | DriverError::State(_)
+        | DriverError::Digest { .. }
+        | DriverError::Aborted => advise(&error.condition(), Remedy::of(error)),
     }
 }
 
-pub(crate) fn of_exit(error: &DriverError, config: &Config) -> String {
-    let message = naming_store(&error.to_string(), &config.raft.path);
-    if let DriverError::Log(cause) = error {
-        of_log(message, cause, config)
-    } else {
-        advise(message, Remedy::of(error), config)
-    }
-}
-
-fn of_log(message: String, cause: &LogError, config: &Config) -> String {
-    match cause.downcast_ref() {
-        Some(RaftError::Journal { file, why }) => format!(
-            "the store's last writes are in {file}, which {why}; put the right file there. If it is lost, replace this member \
-            once the others have a leader, or without such a majority start it alone with `--force-new-cluster --salvage`"
-        ),
-        Some(
-            error @ (RaftError::Corrupt(_)
-            | RaftError::Truncated { .. }
-            | RaftError::WrongMember { .. }),
-        ) => advise(message, error.remedy(), config),
-        // An emptied member founds a cluster of all listed members, which differs from one that was restored or has grown.
-        Some(RaftError::GroupMismatch(_)) => {
-            format!(
-                "{message}. If the cluster has served before and this member has lost its store, replace this member"
-            )
-        }
-        Some(_) => message,
-        None => advise(message, Remedy::Restart, config),
-    }
-}
-
-/// The library's remedy, after the last semicolon, is for a program that embeds it. This puts the server's in its place.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the enum is non-exhaustive")]
-fn advise(message: String, remedy: Remedy, config: &Config) -> String {
-    let condition = message.rsplit_once("; ").map_or(&*message, |(condition, _)| condition);
-    match remedy {
-        Remedy::Replace => format!(
-            "{condition}; keep the files in {}, and replace this member once the others have a leader. If no member can be \
-            recovered, run `lessor-raft restore` on a backup",
-            config.directory().display()
-        ),
-        Remedy::Reconfigure => {
-            format!("{condition}; check --name, --data-dir and --initial-cluster")
+fn of_backend(error: &BackendError, remedy: Remedy) -> Diagnosis {
+    match error {
+        // In a data directory only the store has this file name, so a file that looks foreign is truncated or corrupt.
+        BackendError::Foreign { .. } => advise(&error.condition(), Remedy::Replace),
+        // This process may hold the lock itself, if it failed to close the store for a defragmentation.
+        BackendError::Locked { .. } => Diagnosis::new(error.condition())
+            .advise_after("stop any other process that uses it, and", Advice::Restart),
+        _ => advise(&error.condition(), remedy),
+    }
+}
+
+fn of_log(error: &LogError) -> Diagnosis {
+    match error.downcast_ref() {
+        // The server derives its member ID from its flags.
+        Some(error @ RaftError::WrongMember { .. }) => {
+            advise(Diagnosis::from(error).condition(), error.remedy())
         }
-        Remedy::Upgrade => message,
-        _ => format!("{message}; restart this member once the cause is gone"),
+        Some(error) => error.into(),
+        None => advise(&error.to_string(), Remedy::Restart),
+    }
+}
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "the enum is non-exhaustive")]
+fn advise(condition: &str, remedy: Remedy) -> Diagnosis {
+    let diagnosis = Diagnosis::new(condition);
+    match remedy {
+        Remedy::Replace => diagnosis.advise_replacement(),
+        Remedy::Reconfigure => diagnosis
+            .advise(Advice::Reconfigure("check --name, --data-dir and --initial-cluster".into())),
+        Remedy::Upgrade => diagnosis.advise(Advice::Upgrade),
+        _ => diagnosis.advise_after("once the cause is gone,", Advice::Restart),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use lessor::MemberId;
+
+    use super::*;
+
+    #[test]
+    fn aborted_engine_gets_one_remedy() {
+        let failure = Failure::new(&of_driver(&DriverError::Aborted), "store".as_ref());
+        assert_eq!(failure.advice, [Advice::Restart]);
+        assert_eq!(failure.message.matches("; ").count(), 1, "{failure:?}");
+    }
+
+    #[test]
+    fn wording_decides_nothing() {
+        let what = "a; restart this member; b";
+        let damaged = BackendError::Damaged { path: "store".into(), what: what.into() };
+        for error in [damaged.into(), DriverError::Log(RaftError::Corrupt(what.into()).into())] {
+            let diagnosis = of_driver(&error);
+            assert!(diagnosis.condition().ends_with(&format!("({what})")), "{diagnosis:?}");
+            assert_eq!(diagnosis.advice(), [Advice::Replace, Advice::Restore]);
+        }
+    }
+
+    #[test]
+    fn group_mismatch_may_be_a_lost_store() {
+        let diagnosis = of_log(&RaftError::GroupMismatch(MemberId(2)).into());
+        assert_eq!(diagnosis.advice(), [Advice::Restart, Advice::ReplaceEmpty]);
     }
 }

@@ -23,7 +23,7 @@ use crate::engine::Engine;
 use crate::machine::{Machine, SimulatedMachine};
 use crate::renew_deadlines::RenewDeadlines;
 use crate::series::Statistics;
-use crate::{knobs, lock};
+use crate::{Failure, knobs, lock};
 
 /// The version of etcd whose behaviour the server matches. Clients choose paths and features by it.
 pub(crate) const ETCD_VERSION: &str = "3.5.16";
@@ -227,7 +227,7 @@ impl Service {
     }
 
     /// Lets the calls in flight finish, hands over the leadership, and closes the store.
-    pub(crate) async fn stop(&self) -> Result<(), String> {
+    pub(crate) async fn stop(&self) -> Result<(), Failure> {
         let _ = tokio::time::timeout(DRAIN_TIMEOUT, self.drain()).await;
         self.engine().stop(&self.config).await
     }

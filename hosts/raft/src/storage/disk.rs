@@ -8,6 +8,7 @@
 //! | `hard-state`, `voters` | protobuf of raft-rs | 1 |
 //! | `stores` | [`Stores`], postcard | 1 |
 //! | `refused` | why the store must not rejoin its group, until the operator resumes it | 1 |
+//! | `bar` | the [code](super::bar) of `refused`, with a format of its own | 3 |
 //! | `state` | a snapshot that the leases may lack; later formats read it and write none | 1 |
 //! | `directory` | [`Directory`], postcard | 2 |
 //! | `installing` | metadata of the snapshot that is being installed | 2 |
@@ -29,9 +30,9 @@ use super::journal_file::JournalFile;
 use super::origin::Origin;
 use super::stakes::Stakes;
 use crate::RaftError;
+use crate::bar::{Bar, Cause};
 use crate::codec::{to_postcard, to_protobuf};
 use crate::directory::Directory;
-use crate::error::HALF_LEFT;
 use crate::identity::Stores;
 use crate::knobs;
 use crate::lineage::Lineage;
@@ -51,7 +52,7 @@ pub(crate) struct Voters {
 /// The content of a log.
 pub(crate) struct Saved {
     pub(crate) member: MemberId,
-    pub(crate) refused: Option<String>,
+    pub(crate) refused: Option<Bar>,
     pub(crate) base: (u64, u64),
     pub(crate) entries: Vec<Entry>,
     pub(crate) hard_state: HardState,
@@ -164,19 +165,32 @@ impl Batch {
 }
 
 /// Marks the store as barred from its group.
-pub(crate) fn bar(database: &Database, why: &str) -> Result<(), RaftError> {
+pub(crate) fn bar(database: &Database, bar: &Bar) -> Result<(), RaftError> {
+    let (text, code) = super::bar::encode(bar);
     commit(database, |write| {
-        write.open_table(META)?.insert("refused", why.as_bytes())?;
+        let mut meta = write.open_table(META)?;
+        meta.insert("refused", text.as_bytes())?;
+        meta.insert("bar", &*code)?;
         Ok(())
     })
+}
+
+pub(crate) fn saved_bar(database: &Database) -> Result<Option<Bar>, RaftError> {
+    open_meta(database)?.as_ref().map_or(Ok(None), read_bar)
+}
+
+fn read_bar(meta: &Meta) -> Result<Option<Bar>, RaftError> {
+    let Some(text) = optional(meta, "refused", text)? else { return Ok(None) };
+    let code = optional(meta, "bar", |bytes| Some(bytes.to_vec()))?;
+    super::bar::decode(&text, code.as_deref()).map(Some)
 }
 
 /// Lifts a bar, and makes the store newer than any copy of it. Returns whether there was one.
 pub(crate) fn lift_bar(database: &Database) -> Result<bool, RaftError> {
     let Some(meta) = open_meta(database)? else { return Ok(false) };
-    let Some(why) = optional(&meta, "refused", text)? else { return Ok(false) };
-    if why == HALF_LEFT {
-        return Err(RaftError::barred(why));
+    let Some(bar) = read_bar(&meta)? else { return Ok(false) };
+    if bar.cause == Cause::HalfLeft {
+        return Err(RaftError::barred(&bar, None));
     }
     let mut stores: Stores = required(&meta, "stores", record)?;
     let member = required(&meta, "member", number)?;
@@ -187,6 +201,7 @@ pub(crate) fn lift_bar(database: &Database) -> Result<bool, RaftError> {
     commit(database, |write| {
         let mut meta = write.open_table(META)?;
         meta.remove("refused")?;
+        meta.remove("bar")?;
         meta.insert("stores", &*to_postcard(&stores))?;
         stakes.save(write)
     })?;
@@ -327,7 +342,7 @@ pub(crate) fn load_with(
     }
     Ok(Some(Saved {
         member: MemberId(required(&meta, "member", number)?),
-        refused: optional(&meta, "refused", text)?,
+        refused: read_bar(&meta)?,
         base,
         entries,
         hard_state: required(&meta, "hard-state", message)?,

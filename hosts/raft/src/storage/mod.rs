@@ -2,6 +2,7 @@
 
 pub(crate) mod backend;
 pub(crate) mod backup;
+mod bar;
 pub(crate) mod cache;
 pub(crate) mod disk;
 pub(crate) mod files;

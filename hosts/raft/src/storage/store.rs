@@ -14,6 +14,7 @@ use tracing::warn;
 use super::disk::{self, Batch, Saved};
 use super::journal::{Journal, Label};
 use super::journal_file::JournalFile;
+use crate::bar::Bar;
 use crate::{RaftError, lock};
 
 /// What a checkpoint may write: the journal's entries, and the unsynced pages in a cache of the default size.
@@ -55,7 +56,10 @@ impl Store {
             Some(Saved { member: stored, .. }) if stored != member => {
                 return Err(RaftError::WrongMember { stored, configured: member });
             }
-            Some(Saved { refused: Some(why), .. }) => return Err(RaftError::barred(why)),
+            Some(Saved { refused: Some(bar), .. }) => {
+                let store = file.and_then(|file| file.store());
+                return Err(RaftError::barred(&bar, store.as_deref()));
+            }
             saved => saved,
         };
         let journalled = saved.as_mut().and_then(|saved| saved.journalled.take());
@@ -65,8 +69,8 @@ impl Store {
 
     /// Bars the store from its group. Otherwise a restart would serve whenever the objecting peer is unreachable, and an
     /// old copy that is reopened often enough would pass for a newer one.
-    pub(crate) fn bar(&self, why: &str) -> Result<(), RaftError> {
-        disk::bar(&self.database, why)
+    pub(crate) fn bar(&self, bar: &Bar) -> Result<(), RaftError> {
+        disk::bar(&self.database, bar)
     }
 
     /// Returns when the batch is durable.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use lessor_etcd::proto::etcdserverpb::Member;
 use lessor_etcd::{Settings, with_tables};
-use lessor_raft::machine::Platform;
+use lessor_raft::machine::{Advice, Diagnosis, Platform};
 use lessor_raft::pem::PemFile;
 use lessor_raft::{ClientListener, Security, Tls, member_id};
 
@@ -30,12 +30,15 @@ pub(super) fn configure(
     warnings: &mut Vec<String>,
 ) -> Result<(Config, Certificates), Failure> {
     let data_dir = data_dir(&args, &*platform, warnings)?;
-    with_data_dir(args, data_dir, platform, warnings).map_err(Failure::flags)
+    let token = args.initial_cluster_token.clone().map_or_else(|| data_dir.token(), Ok);
+    let token = token.map_err(Failure::flags)?;
+    with_data_dir(args, data_dir, token, platform, warnings).map_err(Failure::flags)
 }
 
 fn with_data_dir(
     mut args: Args,
     data_dir: DataDir,
+    token: String,
     platform: Arc<dyn Platform>,
     warnings: &mut Vec<String>,
 ) -> Result<(Config, Certificates), String> {
@@ -81,7 +84,7 @@ fn with_data_dir(
     raft.listen = Some(listen.address.clone());
     raft.security = security;
     raft.joins = joins;
-    raft.group = args.initial_cluster_token.clone().map_or_else(|| data_dir.token(), Ok)?;
+    raft.group = token;
     raft.requires_all_founders = args.require_all_founders;
     raft.store = with_tables;
     raft.recovery_tag = args.min_revision;
@@ -184,16 +187,19 @@ fn data_dir(
     if args.data_dir.is_none() && Path::new(&of_etcd).exists() {
         warnings.push(format!("etcd's data in {of_etcd} cannot be read; using {shown}"));
     }
+    let refuse = |diagnosis| Failure::flags(Failure::new(&diagnosis, &directory.path.join(STORE)));
     if args.force_new_cluster && !has_store {
-        return Err(Failure::flags(format!(
-            "--force-new-cluster finds no store in {shown}; set --data-dir, or if it is lost run `lessor-raft restore` on a backup"
-        )));
+        let diagnosis = Diagnosis::new(format!("--force-new-cluster finds no store in {shown}"))
+            .advise(Advice::Reconfigure("set --data-dir".into()))
+            .advise_after("If the store is lost,", Advice::Restore);
+        return Err(refuse(diagnosis));
     }
     if args.force_new_cluster && directory.has(FORCED)? {
-        return Err(Failure::flags(format!(
-            "the last start had --force-new-cluster too, and another would drop the members added since; remove the \
-            flag, or to recover once more delete {shown}/{FORCED}"
-        )));
+        let condition = "the last start had --force-new-cluster too, and another would drop the members added since";
+        let diagnosis = Diagnosis::new(condition)
+            .advise(Advice::StopForcing)
+            .advise_after("To recover once more,", Advice::Delete(directory.path.join(FORCED)));
+        return Err(refuse(diagnosis));
     }
     Ok(directory)
 }

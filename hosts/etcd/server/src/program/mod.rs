@@ -40,7 +40,7 @@ pub fn main() -> ExitCode {
     });
     let ((config, certificates), logs) = match configured {
         Ok(configured) => configured,
-        Err(Failure { code, message }) => {
+        Err(Failure { code, message, .. }) => {
             eprintln!("lessor-server: {message}");
             return ExitCode::from(code);
         }
@@ -51,7 +51,7 @@ pub fn main() -> ExitCode {
     // Do not wait for blocking tasks, because a commit may hang on the disk.
     runtime.shutdown_background();
     let code = outcome.map_or_else(
-        |Failure { code, message }| {
+        |Failure { code, message, .. }| {
             error!("{message}");
             ExitCode::from(code)
         },

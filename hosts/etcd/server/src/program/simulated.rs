@@ -8,6 +8,7 @@ use lessor_raft::machine::Platform;
 use super::flags::Args;
 use super::metrics::Metrics;
 use super::{config, extensions, json};
+use crate::Failure;
 use crate::embedded::Options;
 use crate::machine::SimulatedMachine;
 
@@ -19,12 +20,11 @@ impl Options {
         drop(Metrics::new());
     }
 
-    /// Returns the options of the program with these flags. The error is the message with which the program would exit.
-    pub fn from_flags(platform: Arc<dyn Platform>, flags: &str) -> Result<Self, String> {
+    /// Returns the options of the program with these flags. The error is the one with which the program would exit.
+    pub fn from_flags(platform: Arc<dyn Platform>, flags: &str) -> Result<Self, Failure> {
         let words = ["lessor-server"].into_iter().chain(flags.split_whitespace());
         let args = Args::try_parse_from(words).map_err(|error| error.to_string())?;
-        let (mut config, _) = config::configure(args, platform, &mut Vec::new())
-            .map_err(|failure| failure.message)?;
+        let (mut config, _) = config::configure(args, platform, &mut Vec::new())?;
         // Blocking reads need threads.
         config.node.blocking_reads = 0;
         let process = extensions::process(Arc::new(SimulatedMachine), None);

@@ -1,6 +1,7 @@
 //! Runs the real program, on loopback ports of its own.
 
 mod admin;
+mod advice;
 mod bystanders;
 mod client;
 mod cluster;

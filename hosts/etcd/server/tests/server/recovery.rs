@@ -62,7 +62,10 @@ async fn corrupt_member_id_opens_only_if_adopted() {
     let error = server.spawn().logged("ERROR").await;
     assert!(error.contains("--salvage") && !error.contains("member-id"), "{error}");
     assert_eq!(server.exit().await.code(), Some(1));
-    server.respawn(&format!("{flags} --force-new-cluster --salvage")).logged("delete it").await;
+    server
+        .respawn(&format!("{flags} --force-new-cluster --salvage"))
+        .logged("delete ./member-id")
+        .await;
     assert_eq!(server.exit().await.code(), Some(1));
     fs::remove_file(file(&server, "member-id")).unwrap();
     server.spawn().ready().await;

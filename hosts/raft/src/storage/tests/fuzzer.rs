@@ -206,7 +206,8 @@ impl Machine {
             Step::Bar | Step::Stop => {
                 let process = self.process.take().unwrap();
                 if step == Step::Bar {
-                    let result = process.store.bar("it was told so");
+                    let result =
+                        process.store.bar(&RaftError::Superseded(lessor::MemberId(2)).to_bar());
                     self.expected.handle_bar(result.is_ok());
                     result?;
                 }

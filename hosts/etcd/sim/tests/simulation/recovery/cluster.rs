@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use lessor::{LogIndex, MemberId};
-use lessor_raft::machine::{Platform as _, Recovery};
+use lessor_raft::machine::{Advice, Platform as _, Recovery};
 use lessor_raft::{Admin, OpenError, Roster, Security};
 use tokio::time::sleep;
 
@@ -124,10 +124,10 @@ impl Cluster {
             self.run.wait_up_to(200).await;
             match process.error() {
                 _ if process.disarm() => {}
-                Some(error) if error.contains("remove the flag") && !was_forced => {
+                _ if process.advises(&Advice::StopForcing) && !was_forced => {
                     start = Start::Alone;
                 }
-                Some(error) if error.contains(&format!("delete {FORCED}")) => {
+                _ if process.advises(&Advice::Delete(FORCED.into())) => {
                     lock(&machine.disk).put(FORCED, None);
                 }
                 error => return error.map_or(Ok(()), Err),

@@ -3,8 +3,8 @@
 use std::fmt;
 use std::sync::{Arc, Mutex, OnceLock};
 
-use lessor_raft::machine::Platform as _;
-use lessor_server::embedded::{self, Options, Started, no_connections};
+use lessor_raft::machine::{Advice, Platform as _};
+use lessor_server::embedded::{self, Failure, Options, Started, no_connections};
 use lessor_sim::machine::{self, Host, Interruption, Volume};
 use lessor_sim::server::Note;
 use tokio::sync::Notify;
@@ -27,8 +27,8 @@ pub(crate) struct Process {
     pub(crate) platform: machine::Process,
     server: Mutex<Option<Started>>,
     terminated: Notify,
-    /// The error message with which the process has exited, unless it was killed.
-    error: OnceLock<String>,
+    /// The failure with which the process has exited, unless it was killed.
+    failure: OnceLock<Failure>,
 }
 
 impl Machine {
@@ -83,11 +83,11 @@ impl Machine {
                 embedded::run(options, no_connections(), on_start, process.terminated.notified())
                     .await
             };
-            if let Err(message) = Box::pin(server).await
+            if let Err(failure) = Box::pin(server).await
                 && !process.has_ended()
             {
-                host.note(&format!("exits: {message}"));
-                let _ = process.error.set(message);
+                host.note(&format!("exits: {}", failure.message));
+                let _ = process.failure.set(failure);
             }
             process.end();
         }));
@@ -125,7 +125,7 @@ impl Process {
             platform,
             server: Mutex::default(),
             terminated: Notify::new(),
-            error: OnceLock::new(),
+            failure: OnceLock::new(),
         })
     }
 
@@ -138,7 +138,16 @@ impl Process {
     }
 
     pub(crate) fn error(&self) -> Option<String> {
-        self.error.get().cloned()
+        self.failure.get().map(|failure| failure.message.clone())
+    }
+
+    /// The advice with which the process has exited.
+    pub(crate) fn advice(&self) -> &[Advice] {
+        self.failure.get().map_or(&[], |failure| &failure.advice)
+    }
+
+    pub(crate) fn advises(&self, advice: &Advice) -> bool {
+        self.advice().contains(advice)
     }
 
     /// Runs `work` in the process. Returns `None` if the process ends first.

@@ -1,8 +1,10 @@
-//! The procedures of the recovery guide. After a refusal the operator does only what the error message advises.
+//! The procedures of the recovery guide. After a refusal the operator does only what its typed advice says.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use lessor::MemberId;
+use lessor_raft::machine::Advice;
 
 use super::client::Keys;
 use super::cluster::{Backup, Cluster, Start};
@@ -26,6 +28,7 @@ impl Cluster {
                 return false;
             }
             let Err(error) = self.start(machine, start).await else { return true };
+            let process = machine.process();
             // redb rewrites a store's header at each open, so the store's bytes are not compared. `undo` shows that its
             // content is intact.
             let [store_after, journal_after, forced_after] = files();
@@ -42,14 +45,14 @@ impl Cluster {
             }
             if !damage.originals.is_empty() && self.run.one_in(4) {
                 damage.undo(machine);
-            } else if error.contains("--force-new-cluster --salvage") && damage.touches(JOURNAL) {
+            } else if process.advises(&Advice::Salvage) && damage.touches(JOURNAL) {
                 let kept = &lock(&self.run.history).keys - &damage.keys_at_risk;
                 self.give_up_all_but(kept);
                 let has_left = self.run.one_in(3) && self.leave(machine, true).is_ok();
                 start = if has_left { Start::Alone } else { Start::Salvaged };
                 damage.originals.retain(|(path, _)| *path != STORE);
-            } else if fix_member_id(machine, &error, &damage) {
-            } else if error.contains("lessor-raft restore") && damage.touches(STORE) {
+            } else if fix_member_id(machine, &damage) {
+            } else if process.advises(&Advice::Restore) && damage.touches(STORE) {
                 return false;
             } else {
                 return self.has_no_remedy(machine, &error).await;
@@ -71,9 +74,11 @@ impl Cluster {
                 outcome,
             );
             let Err(error) = outcome.await else { return };
-            let asks_for_token = error.contains("--initial-cluster-token") && damage.touches(TOKEN);
-            let asks_for_replacement = error.contains("replace") || error.contains("member remove");
-            if asks_for_token || fix_member_id(machine, &error, damage) {
+            let process = machine.process();
+            let asks_for_token = process.advises(&Advice::SetToken) && damage.touches(TOKEN);
+            let asks_for_replacement =
+                process.advises(&Advice::Replace) || process.advises(&Advice::ReplaceEmpty);
+            if asks_for_token || fix_member_id(machine, damage) {
                 self.spawn(machine, Start::Usual);
             } else if asks_for_replacement && (damage.touches(STORE) || damage.touches(JOURNAL)) {
                 return self.replace(machine, id).await;
@@ -146,15 +151,21 @@ impl Cluster {
     }
 }
 
-/// Follows the error's advice about the member ID file. Returns whether the error is about that file.
-fn fix_member_id(machine: &Machine, error: &str, damage: &Damage) -> bool {
-    let line = error.split_once("write the line `").and_then(|(_, rest)| rest.split_once('`'));
-    let applies = damage.touches(MEMBER_ID)
-        && error.contains(MEMBER_ID)
-        && (line.is_some() || error.contains("delete it"));
-    if applies {
-        let line = line.map(|(line, _)| format!("{line}\n"));
-        lock(&machine.disk).put(MEMBER_ID, line.as_deref().map(str::as_bytes));
+/// Follows the last process's advice about a damaged member ID file. Returns whether there is any.
+fn fix_member_id(machine: &Machine, damage: &Damage) -> bool {
+    let is_damaged = |file: &Path| file == Path::new(MEMBER_ID) && damage.touches(MEMBER_ID);
+    for advice in machine.process().advice() {
+        if let Advice::WriteLine(file, line) = advice
+            && is_damaged(file)
+        {
+            lock(&machine.disk).put(MEMBER_ID, Some(format!("{line}\n").as_bytes()));
+            return true;
+        } else if let Advice::Delete(file) = advice
+            && is_damaged(file)
+        {
+            lock(&machine.disk).put(MEMBER_ID, None);
+            return true;
+        }
     }
-    applies
+    false
 }

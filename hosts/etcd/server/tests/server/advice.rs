@@ -1,0 +1,173 @@
+//! A member refuses to serve, and the operator does what its message says.
+
+use std::path::PathBuf;
+
+use lessor::{LogIndex, MemberId};
+use lessor_raft::machine::{Advice, Recovery};
+use lessor_raft::{Admin, Config, OpenError, RaftError, Security};
+
+use crate::bystanders::{addresses, assert_serve, copied, production, restored, start_all};
+use crate::cluster::{member, put};
+use crate::process::{Server, eventually};
+use crate::recovery::{STORE, file};
+use crate::released::unpack;
+
+/// Starts a member that must exit with a barred store. Returns its message, and the advice for that bar.
+async fn refusal(server: &mut Server) -> (String, Vec<Advice>) {
+    assert_eq!(server.spawn().exit().await.code(), Some(1));
+    let bar = Recovery::new(LogIndex(0)).diagnose_bar(&file(server, STORE)).unwrap().unwrap();
+    // The engine logs its error too, but only the server's message names the store.
+    let message = server.logged(&format!("/{STORE}'")).await;
+    assert!(message.contains(bar.condition()), "{message}");
+    (message, bar.advice())
+}
+
+/// Runs the `resume` command of a message.
+fn resume(message: &str) {
+    let (_, rest) = message.split_once("`lessor-raft resume '").expect(message);
+    let (store, _) = rest.split_once("'`").expect(message);
+    assert!(lessor_raft::resume(store).unwrap());
+}
+
+fn admin(address: &str) -> Admin {
+    Admin::new(&Security::None, "leases", MemberId(0), address)
+}
+
+fn start_empty(id: usize, peers: &[String]) -> Server {
+    let mut server = member(id, peers, "--initial-cluster-state existing");
+    server.spawn();
+    server
+}
+
+async fn add(leader: &str, server: &mut Server, address: &str) {
+    server.logged("member started").await;
+    let id = admin(address).roster().await.unwrap().member;
+    let leader = admin(leader);
+    eventually(async || leader.promote().await.is_ok() && leader.add(id).await.is_ok()).await;
+    server.ready().await;
+}
+
+/// A cluster after a rolling restart, which has 43 keys.
+struct Upgraded {
+    servers: Vec<Server>,
+    peers: Vec<String>,
+    /// Each member's directory from just before its restart. The last has 42 keys.
+    copies: Vec<Server>,
+    /// It has 20 keys.
+    backup: PathBuf,
+}
+
+async fn upgraded() -> Upgraded {
+    let (mut servers, peers, backup) = production().await;
+    let mut copies = Vec::new();
+    for (at, keys) in (0..3).zip(40..) {
+        assert_serve(&servers, keys).await;
+        servers[at].signal("TERM").await;
+        copies.push(copied(&servers[at], member(at + 1, &peers, "")));
+        servers[at].spawn().ready().await;
+        // A peer that follows this member has saved its restart.
+        eventually(async || admin(&peers[at]).promote().await.is_ok()).await;
+        put(&servers[at], &format!("ac{at}"), "", 0).await;
+    }
+    Upgraded { servers, peers, copies, backup }
+}
+
+#[tokio::test]
+async fn upgrade_is_rolled_back_from_copies() {
+    let Upgraded { mut servers, peers, mut copies, backup } = upgraded().await;
+    for server in &mut servers {
+        server.signal("KILL").await;
+    }
+    copies[1].spawn();
+    copies[2].spawn();
+    // The second start finds the bar.
+    for _ in 0..2 {
+        let (message, advice) = refusal(&mut copies[0]).await;
+        assert!(advice.contains(&Advice::ForceNewest) && advice.contains(&Advice::Restore));
+        for command in ["`--force-new-cluster`", "`lessor-raft restore "] {
+            assert!(message.contains(command), "{message}");
+        }
+        assert!(!message.contains("lessor-raft leave"), "{message}");
+    }
+    for copy in &mut copies[1..] {
+        copy.signal("KILL").await;
+    }
+
+    let inspect = |copy| Recovery::new(LogIndex(0)).inspect(&file(copy, STORE)).unwrap();
+    let ends = Vec::from_iter(copies.iter().map(|copy| inspect(copy).1.unwrap().last));
+    assert!(ends[2] > ends[0].max(ends[1]), "{ends:?}");
+    let alone = format!("--name 3 --data-dir . --initial-cluster 3=http://{}", peers[2]);
+    copies[2].respawn(&format!("{alone} --force-new-cluster")).ready().await;
+    for at in 0..2 {
+        copies[at] = start_empty(at + 1, &peers);
+        add(&peers[2], &mut copies[at], &peers[at]).await;
+    }
+    assert_serve(&copies, 42).await;
+
+    for copy in &mut copies {
+        copy.signal("KILL").await;
+    }
+    let mut from_backup = [1, 2, 3].map(|id| restored(&backup, member(id, &peers, "")));
+    start_all(&mut from_backup).await;
+    assert_serve(&from_backup, 20).await;
+}
+
+#[tokio::test]
+async fn one_old_copy_is_refused_and_replaced() {
+    let Upgraded { mut servers, peers, mut copies, .. } = upgraded().await;
+    servers[0].signal("KILL").await;
+    let (_, advice) = refusal(&mut copies[0]).await;
+    assert_eq!(advice[0], Advice::Replace);
+    assert_eq!(copies[0].times_logged("ready to serve"), 0);
+    assert_serve(&servers[1..], 43).await;
+
+    let leader = admin(&peers[1]);
+    eventually(async || leader.promote().await.is_ok() && leader.remove(MemberId(1)).await.is_ok())
+        .await;
+    servers[0] = start_empty(1, &peers);
+    add(&peers[1], &mut servers[0], &peers[0]).await;
+    assert_serve(&servers, 43).await;
+}
+
+#[tokio::test]
+async fn member_restored_alone_resumes_once_the_others_are_emptied() {
+    let (mut servers, peers, backup) = production().await;
+    servers[0].signal("KILL").await;
+    servers[0] = restored(&backup, member(1, &peers[..1], ""));
+    refusal(&mut servers[0]).await;
+    assert_serve(&servers[1..], 40).await;
+    for server in &mut servers[1..] {
+        server.signal("KILL").await;
+    }
+    servers.truncate(1);
+    servers.extend([2, 3].map(|id| start_empty(id, &peers)));
+
+    let (message, advice) = refusal(&mut servers[0]).await;
+    assert_eq!(advice, [Advice::Replace, Advice::Resume]);
+    assert!(message.contains("emptied"), "{message}");
+    resume(&message);
+    servers[0].spawn().ready().await;
+    for (server, address) in servers.iter_mut().zip(&peers).skip(1) {
+        add(&peers[0], server, address).await;
+    }
+    assert_serve(&servers, 20).await;
+}
+
+#[tokio::test]
+async fn stores_that_releases_have_barred() {
+    for release in ["3c44aca", "5fea8c3", "d512dda"] {
+        let peers = addresses();
+        let mut server = member(2, &peers, "");
+        unpack(&format!("{release}/barred/lessor.redb.gz"), &file(&server, STORE));
+        let (message, advice) = refusal(&mut server).await;
+        assert_eq!(advice, [Advice::Rejoin, Advice::Resume], "{release}");
+        assert!(message.contains("keep this member's files"), "{message}");
+
+        // A program that embeds the library gets the command too.
+        let config = Config::new(MemberId(2), file(&server, STORE), (1..).map(MemberId).zip(peers));
+        let refused = lessor_raft::open(config).await.unwrap_err();
+        let OpenError::Log { error, .. } = &refused else { panic!("{refused}") };
+        assert!(matches!(error.downcast_ref(), Some(RaftError::Barred(_))), "{error}");
+        resume(&refused.to_string());
+    }
+}

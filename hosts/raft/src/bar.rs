@@ -1,0 +1,71 @@
+//! Why a store must not rejoin its group, until the operator resumes it.
+
+use serde::{Deserialize, Serialize};
+
+use crate::advice::{Advice, Diagnosis};
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Bar {
+    pub(crate) cause: Cause,
+    /// What had happened, for the operator. Nothing is decided on it.
+    pub(crate) condition: String,
+}
+
+/// Stored in this layout. Most variants stand for the [`RaftError`](crate::RaftError) of the same name.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) enum Cause {
+    Other,
+    /// The store has applied uncommitted entries while it left its group. This bar cannot be lifted.
+    HalfLeft,
+    Truncated,
+    StoreMismatch,
+    StoreLost,
+    Superseded,
+    StillServing,
+    /// The `StillServing` of release 0.1.4, which also stopped a store that had taken writes.
+    Diverged,
+}
+
+impl Bar {
+    pub(crate) fn half_left() -> Self {
+        Self { cause: Cause::HalfLeft, condition: "the store has half left its group".into() }
+    }
+
+    /// The advice is repeated at each start, so it must also cover what the operator has done to the peers since.
+    pub(crate) fn diagnosis(&self) -> Diagnosis {
+        let diagnosis = Diagnosis::new(&self.condition);
+        match self.cause {
+            Cause::HalfLeft => diagnosis.advise(Advice::RepeatLeave),
+            Cause::Other | Cause::Truncated | Cause::StoreMismatch => diagnosis
+                .advise(Advice::Replace)
+                .advise_after(
+                    "If every member was rolled back to a copy, no leader will come: stop them all,",
+                    Advice::ForceNewest,
+                )
+                .advise_after("To roll back to a backup instead, at every member", Advice::Restore)
+                .advise_after(
+                    "If this is the original, and a copy or another group is in its way, stop those and",
+                    Advice::Resume,
+                ),
+            Cause::StoreLost => diagnosis
+                .advise(Advice::ReplaceEmpty)
+                .advise_after("If that group is unrelated, stop it and", Advice::Resume),
+            Cause::Superseded => diagnosis
+                .advise(Advice::Rejoin)
+                .advise_after("If the recovery was a mistake, stop that group and", Advice::Resume),
+            Cause::StillServing => {
+                diagnosis.advise_after("to stay with the old group,", Advice::Replace).advise_after(
+                    "To go on from this store, or if the old members have been emptied since, stop any that still has \
+                    its old store and",
+                    Advice::Resume,
+                )
+            }
+            Cause::Diverged => diagnosis
+                .advise_after(
+                    "each may have writes that the other lacks. To keep this store's, stop all old members and",
+                    Advice::Resume,
+                )
+                .advise_after("To give them up,", Advice::Replace),
+        }
+    }
+}
