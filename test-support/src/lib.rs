@@ -13,6 +13,7 @@ pub mod imports;
 pub mod laws;
 pub mod machine;
 pub mod ports;
+pub mod printed;
 pub mod seeds;
 #[cfg(feature = "timing")]
 pub mod timing;

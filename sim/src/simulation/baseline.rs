@@ -5,15 +5,16 @@ use std::time::Duration;
 use super::failure::Failure;
 use super::job::Outcome;
 use super::runner::Runner;
-use crate::host::app::server::{EARLY_EXIT, OPAQUE_CLIENT};
+use crate::host::app::server::{EARLY_EXIT, OPAQUE_CLIENT, UNRENEWED_LEASE};
 use crate::scenario::Script;
 use crate::scenario::client_fault::ClientWindow::{self, Call, Renew, Request, Send, TryCall};
-use crate::world::{Life, Severity};
+use crate::world::{Life, Severity, Warning};
 
 const FAILING_CLIENT: &str = "failing-client";
 const IDLE_CLIENT: &str = "idle-client";
-/// The reasons why a client is not judged, by the names that `leave_out` takes.
-pub(super) const KINDS: [&str; 4] = [FAILING_CLIENT, EARLY_EXIT, IDLE_CLIENT, OPAQUE_CLIENT];
+/// The kinds of this run's warnings, by the names that `leave_out` takes.
+pub(super) const KINDS: [&str; 5] =
+    [FAILING_CLIENT, EARLY_EXIT, IDLE_CLIENT, OPAQUE_CLIENT, UNRENEWED_LEASE];
 /// A process that lives less than this has done no work with a lease, whose TTL is at least as long.
 const START_UP: Duration = Duration::from_secs(1);
 const RUN: &str = "without faults";
@@ -47,6 +48,7 @@ impl Runner {
             return Ok(());
         }
         self.report_gaps(&scenario, &outcome)?;
+        self.report_expiries(&outcome);
         for warning in self.lasting(&scenario, &outcome.summary.warnings)? {
             let is_denied = self.denies(&warning);
             if is_denied && outcome.has_failed() {
@@ -60,6 +62,25 @@ impl Runner {
             }
         }
         Ok(())
+    }
+
+    /// Warns of a client of lessor's own protocol that was told that its lease has gone.
+    fn report_expiries(&self, outcome: &Outcome) {
+        for (client, life) in &outcome.summary.lives {
+            let Some((at, id)) = life.expired.filter(|_| self.wants(UNRENEWED_LEASE)) else {
+                continue;
+            };
+            let warning = Warning {
+                kind: UNRENEWED_LEASE.to_owned(),
+                client: client.clone(),
+                text: format!(
+                    "is told at {at:.1?} that lease {id} has gone. Renew it at least three times per TTL"
+                ),
+                at,
+                severity: Severity::Uncertain,
+            };
+            self.print_warning(RUN, &warning, None);
+        }
     }
 
     fn report_gaps(&self, scenario: &Script, outcome: &Outcome) -> Result<(), Failure> {
@@ -93,8 +114,15 @@ impl Runner {
             let is_total = is_idle(client) || is_at_start_up && !has_invariants;
             Some(Gap { kind: kind.to_owned(), text, is_total })
         };
-        let Life { last_start, failures, last_error, longest_failed, returned_at, abandoned_task } =
-            outcome.summary.lives.get(client).cloned().unwrap_or_default();
+        let Life {
+            last_start,
+            failures,
+            last_error,
+            longest_failed,
+            returned_at,
+            abandoned_task,
+            ..
+        } = outcome.summary.lives.get(client).cloned().unwrap_or_default();
         let lifetime = returned_at.unwrap_or(scenario.duration).saturating_sub(last_start);
 
         // The margin includes the second before a restart.

@@ -424,7 +424,8 @@ impl<S: Debug + Send + 'static> Simulation<S> {
             behaviours: self.behaviours,
             left_out: self.left_out,
         };
-        let kinds = [&deployed.kinds(), self.warnings, &baseline::KINDS].concat();
+        let mut kinds = [&deployed.kinds(), self.warnings].concat();
+        kinds.extend(baseline::KINDS.iter().filter(|kind| !self.warnings.contains(kind)));
         if let Some(unknown) = deployed.left_out.iter().find(|it| !kinds.contains(&it.as_str())) {
             return Err(Failure::other(format!(
                 "`leave_out` does not know {unknown:?}; use one of {}",

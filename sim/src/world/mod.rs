@@ -53,8 +53,8 @@ mod tap;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use self::clients::Life;
 pub(crate) use self::clients::{CallFault, Summary};
+pub(crate) use self::clients::{Life, renewed};
 pub use self::clients::{Severity, Warning};
 pub(crate) use self::operations::Restored;
 pub(crate) use self::parts::action::{ClientTask, HostAction};

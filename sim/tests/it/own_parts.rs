@@ -107,7 +107,7 @@ impl Parts {
                     group: 1,
                     election_ticks: 10,
                     keep: if self.store == Store::Volatile { 1 << 30 } else { 4 },
-                    seed: rand::random(),
+                    seed: madsim::rand::random(),
                 };
                 let log = RaftLog::open(seat.runtime(), seat.network(), file, settings, TICK)?;
                 self.drive(store, log, seat).await
@@ -126,7 +126,7 @@ impl Parts {
         let config = if self.store == Store::Seat && self.tap != Tapping::Full {
             seat.config()
         } else {
-            seat.config().with_id_salt(rand::random::<u64>())
+            seat.config().with_id_salt(madsim::rand::random::<u64>())
         };
         let (handle, driver) = Driver::open(&config, seat.runtime(), store, log).await?;
         seat.serve(handle);

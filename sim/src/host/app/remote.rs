@@ -21,6 +21,7 @@ use crate::host::operator::GROUP;
 use crate::judge::ClusterEvent;
 use crate::model::text::name_of_request;
 use crate::scenario::client_fault::ClientWindow;
+use crate::world::renewed;
 
 /// Connects a client to the members. A member's address is its ID.
 pub(super) fn connect(process: &Process, network: Arc<ClientNetwork>) -> Handle {
@@ -70,12 +71,16 @@ impl Engine for Observed {
         }
         let (responder, response) = oneshot::channel();
         let call = name_of_request(&request);
+        let renewed = renewed(&request);
         self.process.send(Some(self.caller.client), request, responder);
         Box::pin(async move {
             let outcome = response.await.unwrap_or(Err(RequestError::Unknown));
             let client = self.caller.client;
             self.caller.shared.update(|world| {
                 world.client_reaches_in(client, ClientWindow::Response, Some(call));
+                if let Some(lease) = renewed {
+                    world.client_renewed(client, lease, &outcome);
+                }
             });
             Ok(outcome)
         })

@@ -23,6 +23,7 @@ use super::Client;
 use super::addresses::{SERVER_PORT, split};
 pub use super::monitor::{
     Caller, Connection, EARLY_EXIT, Monitor, Note, NoteKind, OPAQUE_CLIENT, Observation, Scope,
+    UNRENEWED_LEASE,
 };
 use super::net::{ClientNetwork, Origin};
 use super::process::Process;

@@ -181,9 +181,13 @@ impl World {
     }
 
     fn respond(&mut self, id: u64, answer: Result<Response, RequestError>) {
-        let Some(Pending { client, member, write, .. }) = self.clients.pending.remove(&id) else {
+        let Some(Pending { client, member, write, renewed, .. }) = self.clients.pending.remove(&id)
+        else {
             return;
         };
+        if let Some(lease) = renewed {
+            self.client_renewed(client, lease, &answer);
+        }
         if let Some(write) = write {
             self.note_write(client, &write, &answer);
         }

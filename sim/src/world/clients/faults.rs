@@ -39,6 +39,9 @@ impl World {
         if let Request::Grant { ttl, .. } | Request::GrantOnce { ttl, .. } = request {
             self.client_asks_for_lease(ttl.as_duration());
         }
+        if let Request::Revoke { id } = request {
+            self.clients.revoked.insert(*id);
+        }
         self.client_reaches_in(client, ClientWindow::of(request), Some(name_of_request(request)));
     }
 

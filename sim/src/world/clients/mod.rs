@@ -15,13 +15,13 @@ mod io;
 mod servers;
 mod status;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Index, IndexMut};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use lessor::driver::simulation::QUEUES;
-use lessor::{Item, LogIndex, MemberId, Request};
+use lessor::{Item, LeaseId, LogIndex, MemberId, Request};
 
 pub(crate) use self::client::CallFault;
 use self::client::Client;
@@ -62,6 +62,8 @@ pub(crate) struct Clients {
     /// Whether each client's first start waits for a leader.
     await_leader: bool,
     pending: BTreeMap<u64, Pending>,
+    /// The leases that clients have asked to revoke.
+    revoked: BTreeSet<LeaseId>,
     last_request: u64,
     /// The client that last acquired a lock.
     holder: usize,
@@ -78,6 +80,8 @@ pub(crate) struct Pending {
     pub(crate) name: &'static str,
     /// The request, if it [is shown](is_shown).
     pub(crate) write: Option<Request>,
+    /// The lease, if the request is a renew.
+    pub(crate) renewed: Option<LeaseId>,
 }
 
 impl Clients {
@@ -226,7 +230,10 @@ impl Clients {
         let state = &mut self.all[client];
         let write = is_shown(request).then(|| request.clone());
         let name = name_of_request(request);
-        self.pending.insert(id, Pending { client, member: state.member(), name, write });
+        self.pending.insert(
+            id,
+            Pending { client, member: state.member(), name, write, renewed: renewed(request) },
+        );
         (id, state.latency(now) + state.take_delay())
     }
 
@@ -343,4 +350,9 @@ pub(crate) fn is_shown(request: &Request) -> bool {
     } else {
         matches!(request, Request::Revoke { .. })
     }
+}
+
+/// The lease that a request renews.
+pub(crate) fn renewed(request: &Request) -> Option<LeaseId> {
+    request.lease().filter(|_| matches!(request, Request::Renew { .. }))
 }

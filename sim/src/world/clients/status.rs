@@ -3,7 +3,7 @@
 use std::sync::PoisonError;
 use std::time::Duration;
 
-use lessor::{Item, LeaseId, LogIndex};
+use lessor::{Error, Item, LeaseId, LogIndex, RequestError, Response};
 
 use super::Warning;
 use super::locks::Wait;
@@ -68,6 +68,18 @@ impl World {
             let verb = if token.is_some() { "releases" } else { "stops waiting for" };
             let tag = Tag::new(Topic::Call, [Subject::item(lock)]);
             self.client_note_about(client, "operation", &format!("{verb} {lock}"), tag);
+        }
+    }
+
+    /// Records the response to a renew of lessor's own protocol.
+    pub(crate) fn client_renewed(
+        &self,
+        client: usize,
+        id: LeaseId,
+        answer: &Result<Response, RequestError>,
+    ) {
+        if *answer == Err(Error::LeaseNotFound.into()) && !self.clients.revoked.contains(&id) {
+            self.clients.life(client, |life| _ = life.expired.get_or_insert((self.now(), id)));
         }
     }
 

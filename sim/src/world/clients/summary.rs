@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use lessor::LeaseId;
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -32,6 +33,8 @@ pub(crate) struct Life {
     pub(crate) returned_at: Option<Duration>,
     /// Where a task was spawned that has ended with that return.
     pub(crate) abandoned_task: Option<String>,
+    /// When a renew first found a lease gone that no client had revoked.
+    pub(crate) expired: Option<(Duration, LeaseId)>,
 }
 
 /// A warning that a running client is stuck at the end of a run. Detecting that needs no invariant.

@@ -13,6 +13,7 @@ use lessor_sim::host::{Options, Testbed};
 use lessor_sim::record::report::Verdict;
 use lessor_sim::scenario::Scenario;
 use lessor_sim::{Client, ClientError, Simulation};
+use test_support::printed::{assert_clean, assert_prints};
 use tokio::task::{LocalSet, spawn_local, yield_now};
 use tokio::time::sleep;
 
@@ -232,4 +233,31 @@ fn client_that_abandons_its_task_proves_nothing() {
     starting(false).run();
     starting(false).deny_warnings().leave_out(["early-exit"]).run();
     starting(true).deny_warnings().run();
+}
+
+#[test]
+fn lease_ends_without_a_fault() {
+    let run = |is_on_raft: bool, revokes: bool| {
+        let directory = tempfile::tempdir().unwrap();
+        let simulation = with_client(async move |client| {
+            let lease = client.handle().grant(None, 2 * SECOND).await?.id;
+            if revokes {
+                client.handle().revoke(lease).await?;
+            }
+            sleep(4 * SECOND).await;
+            let _ = client.handle().renew(lease).await;
+            pending().await
+        });
+        let simulation = if is_on_raft { simulation.on_raft() } else { simulation };
+        simulation
+            .duration(12 * SECOND)
+            .seeds(0..1)
+            .deny_warnings()
+            .regressions(directory.path())
+            .run();
+    };
+    for is_on_raft in [false, true] {
+        assert_prints(&["(unrenewed-lease)", "passed with warnings"], || run(is_on_raft, false));
+        assert_clean(|| run(is_on_raft, true));
+    }
 }

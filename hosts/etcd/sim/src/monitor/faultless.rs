@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use lessor_etcd::proto::mvccpb::event::EventType;
-use lessor_sim::server::{EARLY_EXIT, OPAQUE_CLIENT, Severity, Warning};
+use lessor_sim::server::{EARLY_EXIT, OPAQUE_CLIENT, Severity, UNRENEWED_LEASE, Warning};
 
 use super::record::{Hold, Lease};
-use super::warnings::{Comparison, UNRENEWED_LEASE, how_to_allow};
+use super::warnings::{Comparison, how_to_allow};
 use crate::describe;
 
 /// Longer than a few round trips without faults, and shorter than any TTL.

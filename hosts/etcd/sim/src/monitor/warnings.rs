@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use lessor_etcd::proto::mvccpb::event::EventType;
-use lessor_sim::server::{Caller, Scope, Severity, Warning};
+use lessor_sim::server::{Caller, Scope, Severity, UNRENEWED_LEASE, Warning};
 
 use super::CallId;
 use super::history::{History, Write};
@@ -13,7 +13,6 @@ use super::replacement::replaced;
 use crate::describe;
 
 const TAKEN_KEY: &str = "taken-key";
-pub(super) const UNRENEWED_LEASE: &str = "unrenewed-lease";
 const DEAD_LEASE: &str = "dead-lease";
 const LOST_KEY: &str = "lost-key";
 const MISSED_WRITE: &str = "missed-write";

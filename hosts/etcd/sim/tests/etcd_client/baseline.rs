@@ -4,11 +4,11 @@ use std::future::pending;
 
 use lessor_etcd_sim::{Client, Simulation, etcd_simulation};
 use lessor_sim::{ClientError, Failure};
+use test_support::printed::{assert_clean, assert_prints};
 use tokio::time::{sleep, timeout};
 
 use crate::holders::{grant, put, renew};
 use crate::mistakes::{SECOND, etcd};
-use crate::printed::{assert_clean, assert_prints};
 
 fn judge(simulation: Simulation<()>) -> Result<(), Failure> {
     let directory = tempfile::tempdir().unwrap();
@@ -49,10 +49,10 @@ fn client_fails_at_every_start() {
     // A standby may fail for as long as another client leads.
     let verdict = [r#"passed with warnings (not judged: "a")"#];
     assert_prints(&[&texts[..], &verdict].concat(), || {
-        judge(with_writer(reader(), "other")).unwrap()
+        judge(with_writer(reader(), "other")).unwrap();
     });
     assert_prints(&[r#"clean (not judged: "a")"#], || {
-        judge(reader().leave_out(["failing-client"])).unwrap()
+        judge(reader().leave_out(["failing-client"])).unwrap();
     });
     let failure = judge(reader()).unwrap_err();
     assert_eq!(failure.invariant(), Some("failing-client"), "{failure}");
@@ -63,7 +63,7 @@ fn client_fails_at_every_start() {
 fn client_never_reaches_the_cluster() {
     let idle = || alone(async |_| pending().await);
     assert_prints(&["idle-client", r#"(not judged: "a")"#], || {
-        judge(with_writer(idle(), "key")).unwrap()
+        judge(with_writer(idle(), "key")).unwrap();
     });
     let peer = alone(async |client| {
         client.call("ping", |()| ()).await;
@@ -129,7 +129,7 @@ fn client_returns_with_its_key() {
         })
     };
     assert_prints(&["too early to be judged", r#"(not judged: "a")"#], || {
-        judge(service(false)).unwrap()
+        judge(service(false)).unwrap();
     });
     assert_clean(|| judge(service(true)).unwrap());
 }

@@ -12,11 +12,11 @@ use etcd_client::{
 use futures_util::future::try_join_all;
 use lessor_etcd_sim::{Client, etcd_simulation};
 use lessor_sim::ClientError;
+use test_support::printed::assert_clean;
 use tokio::time::{sleep, timeout};
 
 use crate::holders::{grant, put_if_absent};
 use crate::mistakes::{SECOND, etcd};
-use crate::printed::assert_clean;
 
 type Etcd = etcd_client::Client;
 

@@ -9,10 +9,10 @@ use etcd_client::{
 };
 use lessor_etcd_sim::{Simulation, etcd_simulation};
 use lessor_sim::ClientError;
+use test_support::printed::{assert_clean, assert_prints};
 use tokio::time::sleep;
 
 use crate::mistakes::{SECOND, etcd};
-use crate::printed::{assert_clean, assert_prints};
 use crate::warnings::{NO_FAULT, PAUSE, assert_quiet, assert_warns, replay};
 
 type Etcd = etcd_client::Client;
@@ -141,7 +141,7 @@ fn new_lease_replaces_only_one() {
     assert_clean(|| assert_quiet(leader(by_lease, &["a", "b"], 2), PAUSE));
     // Without a second holder, the process may just need fewer leases.
     assert_prints(&["its key in leader", "(lost-key)"], || {
-        assert_quiet(leader(by_lease, &["a"], 1), PAUSE)
+        assert_quiet(leader(by_lease, &["a"], 1), PAUSE);
     });
     for key in [by_lease, |_| "services/a".to_owned()] {
         assert_warns(leader(key, &["a", "b"], 1), PAUSE, "lost-key", "its key in leader");

@@ -16,7 +16,6 @@ mod holders;
 mod library;
 mod mistakes;
 mod on_etcd;
-mod printed;
 mod reports;
 mod warnings;
 

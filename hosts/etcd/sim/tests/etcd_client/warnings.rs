@@ -6,11 +6,11 @@ use std::time::Duration;
 use etcd_client::{ConnectOptions, GetOptions, PutOptions, WatchOptions};
 use lessor_etcd_sim::{Client, Simulation, endpoints, etcd_simulation};
 use lessor_sim::{ClientError, Failure};
+use test_support::printed::{assert_clean, assert_prints, assert_prints_with};
 use tokio::time::{sleep, timeout};
 
 use crate::holders::{grant, put_if_absent};
 use crate::mistakes::{SECOND, etcd};
-use crate::printed::{assert_clean, assert_prints, assert_prints_with};
 
 pub(crate) const NO_FAULT: &str = "await-leader = {}";
 pub(crate) const PAUSE: &str = "client = { client = 'a', action = 'pause', lasts = '9s' }";
@@ -117,7 +117,7 @@ fn lost_key() {
 fn warning_fails_only_if_denied() {
     let gives_up = || service(OnExpiry::GiveUp, u32::MAX);
     assert_prints(&["(lost-key)", "passed with warnings: seeds"], || {
-        replay(gives_up(), PAUSE).unwrap()
+        replay(gives_up(), PAUSE).unwrap();
     });
     assert_clean(|| assert_quiet(gives_up().leave_out(["lost-key"]), PAUSE));
 }
@@ -151,7 +151,7 @@ fn breakpoint_is_at_the_event_of_a_warning() {
         (OnExpiry::Register(SECOND), "the run does not fail"),
     ] {
         assert_prints_with(&variables, &[text], || {
-            println!("{}", service(on_expiry, u32::MAX).try_run().unwrap_err())
+            println!("{}", service(on_expiry, u32::MAX).try_run().unwrap_err());
         });
     }
 }

@@ -1,4 +1,6 @@
-//! Reads what a simulation prints, by running its test again in a process of its own.
+//! Reads what a simulation prints, by running its test again in a process of its own. That process repeats what
+//! the test does before a call, so make these calls first.
+#![expect(clippy::disallowed_methods, reason = "this runs outside the simulations")]
 
 use std::cell::Cell;
 use std::env;
@@ -11,12 +13,13 @@ thread_local!(static CALLS: Cell<u32> = const { Cell::new(0) });
 
 /// Asserts that `run` passes, and prints each of these texts.
 #[track_caller]
-pub(crate) fn assert_prints(texts: &[&str], run: impl FnOnce()) {
+pub fn assert_prints(texts: &[&str], run: impl FnOnce()) {
     assert_prints_with(&[], texts, run);
 }
 
+/// As [`assert_prints`], with these environment variables.
 #[track_caller]
-pub(crate) fn assert_prints_with(variables: &[(&str, &str)], texts: &[&str], run: impl FnOnce()) {
+pub fn assert_prints_with(variables: &[(&str, &str)], texts: &[&str], run: impl FnOnce()) {
     let call = CALLS.replace(CALLS.get() + 1).to_string();
     if let Ok(wanted) = env::var(CALL) {
         if wanted == call {
@@ -37,6 +40,6 @@ pub(crate) fn assert_prints_with(variables: &[(&str, &str)], texts: &[&str], run
 
 /// Asserts that `run` passes without any warning, even an uncertain one, and judges every client.
 #[track_caller]
-pub(crate) fn assert_clean(run: impl FnOnce()) {
+pub fn assert_clean(run: impl FnOnce()) {
     assert_prints(&["clean: seeds"], run);
 }
