@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use lessor_raft::machine::Advice;
 use tokio::time::sleep;
 
 use super::cluster::{Cluster, Start};
@@ -77,7 +78,7 @@ impl Cluster {
         self.crash(machine).await;
         self.recover_alone(machine).await;
         self.must_keep_serving(&self.others(machine), "one member was recovered alone").await;
-        self.must_exit(machine, "replace it").await;
+        self.must_exit(machine, &Advice::Replace).await;
         self.replace(machine, id).await;
     }
 
@@ -122,7 +123,7 @@ impl Cluster {
         machine.process().kill();
         for old in self.others(machine) {
             self.spawn(&old, Start::Usual);
-            self.must_exit(&old, "lessor-raft resume").await;
+            self.must_exit(&old, &Advice::Resume).await;
             if let Err(error) = self.resume(&old) {
                 self.has_no_remedy::<()>(&old, &error).await;
             }
@@ -157,7 +158,7 @@ impl Cluster {
         for peer in &peers {
             self.must_start(peer, Start::Usual).await;
         }
-        self.must_exit(machine, "replace the member").await;
+        self.must_exit(machine, &Advice::ReplaceEmpty).await;
         self.must_keep_serving(&peers, "an empty founder started").await;
         if let Some(error) = waiting.error() {
             let what = format!("{founder} exits although a majority could still join it: {error}");

@@ -159,8 +159,8 @@ impl Cluster {
         }
     }
 
-    pub(crate) async fn must_exit(&self, machine: &Arc<Machine>, advice: &str) {
-        let has_exited = async || machine.process().error().filter(|error| error.contains(advice));
+    pub(crate) async fn must_exit(&self, machine: &Arc<Machine>, advice: &Advice) {
+        let has_exited = async || machine.process().advises(advice).then_some(());
         self.run
             .eventually(Rule::Single, format!("{machine} to exit with {advice:?}"), has_exited)
             .await;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use lessor::{LogIndex, MemberId};
 use lessor_raft::Roster;
+use lessor_raft::machine::{Advice, Diagnosis, Reader};
 use lessor_sim::machine::Interruption;
 use tokio::time::sleep;
 
@@ -286,11 +287,11 @@ impl Cluster {
                 let source = self.others(machine).pop().filter(|_| self.run.one_in(2));
                 let backup = source.map_or(backup, |source| files_of(&source));
                 self.give_up_all_but(backup.keys.clone());
+                // The tool reports only a message.
+                let force = Diagnosis::new("").advise(Advice::ForceWithHost);
                 let start = match self.restore(&backup, machine) {
                     Ok(()) => Start::Alone,
-                    Err(error)
-                        if error.contains("--force-new-cluster, on this directory or a copy") =>
-                    {
+                    Err(error) if error.ends_with(&force.render(Reader::Any(None))) => {
                         machine.wipe();
                         lock(&machine.disk).put(STORE, backup.store.as_deref());
                         lock(&machine.disk).put(JOURNAL, backup.journal.as_deref());
@@ -314,7 +315,7 @@ impl Cluster {
             self.spawn(&empty, Start::Usual);
         }
         for empty in self.others(machine) {
-            self.must_exit(&empty, "the same backup").await;
+            self.must_exit(&empty, &Advice::Restart).await;
         }
         for empty in self.others(machine) {
             self.must_restore(backup, &empty).await;
@@ -413,7 +414,7 @@ impl Cluster {
     pub(crate) async fn must_be_fenced(&self, old: &[Arc<Machine>]) {
         old.iter().for_each(|machine| self.spawn(machine, Start::Usual));
         for machine in old {
-            self.must_exit(machine, "by a recovered one").await;
+            self.must_exit(machine, &Advice::Rejoin).await;
         }
     }
 }

@@ -7,6 +7,7 @@ use super::cluster::{Cluster, Start};
 use super::damage::STORE;
 use super::machine::Machine;
 use super::run::Rule;
+use lessor_raft::machine::Advice;
 
 impl Cluster {
     /// A member meets an I/O error while it serves, several times. It may exit, and then needs only a restart.
@@ -29,7 +30,7 @@ impl Cluster {
             let what = format!("{machine} to serve or exit after an I/O error");
             if let Some(error) = self.run.eventually(Rule::Recoverable, what, serves_or_exits).await
             {
-                if !error.contains("restart this member") {
+                if !process.advises(&Advice::Restart) {
                     return self.has_no_remedy(machine, &error).await;
                 }
                 self.must_start(machine, Start::Usual).await;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lessor_etcd::proto::etcdserverpb::PutRequest;
+use lessor_raft::machine::Advice;
 use tokio::time::sleep;
 
 use super::cluster::{Cluster, Start};
@@ -101,7 +102,7 @@ impl Cluster {
         sleep(Duration::from_secs(2)).await;
         for _ in 0..=self.run.below(2) {
             self.spawn(machine, Start::Alone);
-            self.must_exit(machine, "has lost its store").await;
+            self.must_exit(machine, &Advice::ReplaceEmpty).await;
         }
         self.replace(machine, id).await;
     }
@@ -145,7 +146,7 @@ impl Cluster {
             old.iter().for_each(|machine| machine.process().kill());
         } else {
             for machine in &old {
-                self.must_exit(machine, "by a recovered one").await;
+                self.must_exit(machine, &Advice::Rejoin).await;
             }
         }
         self.must_serve(founder).await;
