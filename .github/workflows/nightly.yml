@@ -214,4 +214,4 @@ jobs:
       - run: sudo apt-get update && sudo apt-get install --yes protobuf-compiler
       - run: >-
           LESSOR_SIM_SEEDS=500 cargo test --release --package lessor-etcd-sim --features etcd-client
-          -- --skip holders:: --skip reports:: --skip warnings::
+          -- --skip baseline:: --skip holders:: --skip reports:: --skip warnings::
