@@ -127,8 +127,8 @@ impl Comparison<'_> {
                  the key. Grant a lease and put the key again, or exit. If its work is done, {}",
                 how_to_allow(key)
             );
-            // A process may go on with fewer leases than it had. Only a second holder shows that this one matters.
-            let is_uncertain = is_wanted && has_later_lease && self.rival(key, hold).is_none();
+            // A process may go on with fewer leases than it had. It may have rightly left this key to another holder.
+            let is_uncertain = is_wanted && has_later_lease;
             let severity = if is_uncertain { Severity::Uncertain } else { Severity::Deniable };
             Some(Warning { severity, ..self.warning(LOST_KEY, at, text) })
         } else if lease.renewal != Renewal::Settled || is_renewed || is_told {
@@ -198,12 +198,12 @@ impl Comparison<'_> {
             let is_busy = self.record.retries.is_busy("LeaseKeepAlive");
             let pace = if is_busy { ", in a busy loop without a pause" } else { "" };
             let at = lease.expiry_told_at?;
-(last >= self.scope.since).then(|| {
+            (last >= self.scope.since).then(|| {
                 let text = format!(
                     "has renewed lease {id} {count} times after a response with TTL 0{pace}. That means it has expired, \
                      so grant a new one"
                 );
-self.warning(DEAD_LEASE, at, text)
+                self.warning(DEAD_LEASE, at, text)
             })
         })
     }
