@@ -127,6 +127,7 @@ impl Backend for SimBackend {
     fn flush(&mut self) -> Result<(), BackendError> {
         self.shared.world().before_commit(self.member);
         let result = self.store.flush();
+        self.shared.world().flushed(self.member);
         self.shared.world().after_commit(self.member, result.is_ok());
         result
     }

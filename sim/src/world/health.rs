@@ -141,11 +141,11 @@ impl World {
                     .is_some_and(|state| state.applied.0 > 0);
             voters.contains(member) || self.deployment.changing().contains(member) && has_state
         };
-        // A leader transfers its leadership if its disk hangs, provided that it runs and reaches the quorum.
+        // A leader transfers its leadership if a write waits for its hung disk, provided that it runs and reaches the quorum.
         let hands_over = |leader: MemberId| {
             let connected_since =
                 self.health.record().connected_since(&[&quorum[..], &[leader]].concat());
-            self.machines.storage(leader).hung_until() > self.now()
+            self.machines.storage(leader).stalled_until() > self.now()
                 && connected_since.is_some_and(|since| since <= self.now())
         };
         // Raft keeps a leader that is merely slow, or that reaches only some of its peers.

@@ -53,15 +53,19 @@ impl World {
         if self.scenario.runs_raft_host() {
             slower = slower.max(self.disk_hang(member));
         }
+        let hangs_until = (slower >= HANG).then(|| self.now() + slower);
+        self.machines.storage_mut(member).handle_operation(hangs_until);
         if !slower.is_zero() {
-            if slower >= HANG {
-                self.machines.storage_mut(member).hang_until(self.run.now() + slower);
-            }
             self.impair(Part::Disk(member), slower);
             self.emit(Some(member), Kind::SlowDisk(slower));
             self.faults.count_hit_at(FaultKind::SlowDisk, member);
         }
         self.scenario.disks.latency + slower
+    }
+
+    /// Marks the member's current disk operation as a flush of deferred commits.
+    pub(crate) fn flushed(&mut self, member: MemberId) {
+        self.machines.storage_mut(member).handle_flush();
     }
 
     /// How much longer an operation on the member's disk hangs.

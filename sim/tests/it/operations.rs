@@ -6,7 +6,7 @@ use std::time::Duration;
 use lessor_sim::campaign::shrink::{Budget, shrink_by};
 use lessor_sim::host::{Options, Testbed};
 use lessor_sim::record::report::Verdict;
-use lessor_sim::scenario::Scenario;
+use lessor_sim::scenario::{Scenario, Script};
 
 const RAFT: &str = "schema = 3\nmembers = 3\nduration = '14s'\nlog.name = 'raft'\n";
 
@@ -58,6 +58,25 @@ fn client_fault_excuses_no_member() {
         calm > 0 && 2 * paused > calm,
         "{calm} checks without the pauses, and {paused} with them"
     );
+}
+
+#[test]
+fn hung_flush_counts_from_next_write() {
+    // The flush follows the grant after 100 ms.
+    let hang = "schema = 6\nmembers = 3\nduration = '18s'\nstore = 'redb'\nlog.name = 'raft'\n\
+                times_from = 'first-primary'\ndeployment = { defers_commits = true, election_ticks = 3 }\n\
+                [[step]]\nat = '6s'\ngrant = { lease = 1, ttl = '60s', answer = 'ok' }\n\
+                [[step]]\nat = '6050ms'\nslow-disk = { member = 'leader', by = '18s', for = '1s' }\n\
+                [[step]]\nat = '12s'\nrenew = { lease = 1, answer = 'ok' }\n";
+    let checks = |steps: &str| {
+        let script = Script::from_toml("x.toml", &format!("{hang}{steps}")).unwrap();
+        let report = Testbed::new().replay_script(&script);
+        assert_eq!(report.verdict(), Verdict::Clean, "{:?}", Vec::from_iter(report.findings()));
+        report.judged.by_id().find(|(id, _)| *id == "L13").unwrap().1
+    };
+    let idle = checks("");
+    let written = checks("[[step]]\nat = '7s'\ngrant = { lease = 2, ttl = '60s' }\n");
+    assert!(written > idle + 20, "{idle} checks without the write, and {written} with it");
 }
 
 #[test]

@@ -51,6 +51,10 @@ struct Commits {
     failed: bool,
     /// When the operation that counts as a hang ends.
     hung_until: Duration,
+    /// The same, but without flushes of deferred commits. No request waits for those, so a member serves on.
+    stalled_until: Duration,
+    /// Whether the operation that has just run was such a flush.
+    has_flushed: bool,
 }
 
 /// A commit that has failed at the engine, and still runs on its database server.
@@ -233,8 +237,22 @@ impl Storage {
         self.commits.hung_until
     }
 
-    pub(crate) fn hang_until(&mut self, until: Duration) {
+    pub(crate) fn stalled_until(&self) -> Duration {
+        self.commits.stalled_until
+    }
+
+    pub(crate) fn handle_flush(&mut self) {
+        self.commits.has_flushed = true;
+    }
+
+    /// Records a disk operation, and its end if it counts as a hang.
+    pub(crate) fn handle_operation(&mut self, hangs_until: Option<Duration>) {
+        let is_flush = std::mem::take(&mut self.commits.has_flushed);
+        let Some(until) = hangs_until else { return };
         self.commits.hung_until = until;
+        if !is_flush {
+            self.commits.stalled_until = until;
+        }
     }
 
     pub(crate) fn is_committing(&self) -> bool {
