@@ -54,7 +54,8 @@ fn gdb_script(backtrace: &str, stop: Stop) -> Result<Vec<String>, String> {
     if !backtrace.lines().any(|line| line.contains(".rs:") && !line.contains("at /rustc/")) {
         return Err(
             "this build has no debug information; use the `debug:` command that a failed test prints, \
-             or the profile `sim-debug`, as in `cargo sim-debug replay`"
+             or `cargo sim-debug replay` in lessor's checkout, or build your own testbed with \
+             `--config profile.dev.package.YOUR-PACKAGE.debug=true`"
                 .to_owned(),
         );
     }

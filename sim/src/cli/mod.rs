@@ -162,6 +162,10 @@ impl Tool {
         let here = std::env::current_dir().unwrap_or_default();
         let has_alias = command == COMMAND && cargo_config::defines(&here, "alias", DEBUG_BUILD);
         let debug_command = has_alias.then(|| format!("cargo {DEBUG_BUILD}"));
+        // After an edit, a command of the release build would compile for minutes.
+        let is_debug_build =
+            Path::new(&program).parent().is_some_and(|it| it.ends_with(DEBUG_BUILD));
+        let command = debug_command.clone().filter(|_| is_debug_build).unwrap_or(command);
         Self {
             testbed,
             called: Called { command, debug_command, arguments },

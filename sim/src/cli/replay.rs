@@ -27,7 +27,7 @@ use super::input::{generate_or_load, seed, time};
 use super::interrupt::Interrupt;
 use super::log::{self, Level};
 use super::output::{
-    BAD_INPUT, Heading, Target, caveats, next_steps, print, print_error, to_paste,
+    BAD_INPUT, Heading, Target, caveats, count, next_steps, print, print_error, to_paste,
 };
 use super::pager::print_paged;
 use super::progress::Progress;
@@ -130,12 +130,9 @@ fn run_scenario(tool: &Tool, args: &ReplayArgs) -> Result<u8, u8> {
     check_members(args, scenario.members)?;
     let targets = Targets::open(args)?;
     let name = &scenario.name;
-    let members = scenario.members;
+    let members = count(scenario.members.into(), "member", "members");
     let secs = scenario.duration.as_secs();
-    print_error(&format!(
-        "replaying {name}, seed {}: {members} members, {secs} virtual s",
-        scenario.seed
-    ));
+    print_error(&format!("replaying {name}, seed {}: {members}, {secs} virtual s", scenario.seed));
     if let Some(level) = args.tracing {
         log::start(level);
     }
@@ -159,6 +156,11 @@ fn run_scenario(tool: &Tool, args: &ReplayArgs) -> Result<u8, u8> {
     let about = bundle::is_one(&args.what).then(|| bundle::read(&args.what)).and_then(Result::ok);
     let mut besides: Vec<_> =
         about.map(|(about, _)| about.compare(&replayed.report)).into_iter().collect();
+    // The note on standard error has scrolled away with the trace.
+    if let Some(log) = tool.log.as_ref().filter(|log| scenario.log_name != **log) {
+        let own = &scenario.log_name;
+        besides.push(format!("note: this ran on the file's own log, {own}, and not on {log}"));
+    }
     if tool.verbose {
         besides.extend(
             replayed.report.misses().map(|miss| format!("note: {miss}, which `may_miss` allows")),
@@ -179,7 +181,10 @@ fn next(tool: &Tool, args: &ReplayArgs, name: &str) -> String {
     let kept = quote_path(format!("{name}{again}.toml"));
     let page = quote_path(format!("{name}.html"));
     let steps = next_steps(tool, if seed.is_some() { &kept } else { &what }, &kept);
-    let see = to_paste("write the timeline", &format!("{command} replay {what} --html {page}"));
+    let see = match &args.html {
+        Some(written) => format!("  # timeline: {}\n", written.display()),
+        None => to_paste("write the timeline", &format!("{command} replay {what} --html {page}")),
+    };
     let save =
         to_paste("save the scenario", &format!("{command} replay {what} --scenario > {kept}"));
     match (tool.verbose, seed) {

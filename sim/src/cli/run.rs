@@ -9,12 +9,13 @@ use clap::Args;
 use serde_json::json;
 
 use crate::campaign::batch::{Batch, Replayed, replay_scripts};
+use crate::campaign::files::{FileTally, StepCount};
 use crate::campaign::fingerprint;
 use crate::campaign::pool::cores;
 use crate::host::Job;
 use crate::judge::Judgements;
 use crate::record::idle_faults::IdleFaults;
-use crate::record::report::Verdict;
+use crate::record::report::{Report, Verdict};
 use crate::scenario::Script;
 
 use super::Tool;
@@ -92,6 +93,12 @@ fn replay(tool: &Tool, args: &RunArgs, paths: &[PathBuf]) -> u8 {
             && let Some(warning) = IdleFaults::of(&replayed.report).warning(&text)
         {
             progress.print_above(&format!("warning: {}: {warning}", replayed.path.display()));
+        } else {
+            let (path, script) = &scenarios[position];
+            for StepCount { line, text, .. } in idle_steps(script, &replayed.report) {
+                let path = path.display();
+                progress.print_above(&format!("warning: {path}:{line}: {text} had no effect"));
+            }
         }
     };
     let Batch { replayed, wall } =
@@ -147,6 +154,13 @@ fn failure_message(tool: &Tool, replayed: &Replayed) -> String {
     let verdict = Heading::of(replayed).word;
     let finding = replayed.findings().next().unwrap_or_default();
     format!("{verdict}: {name}: {finding}\n  reproduce with: {}", command(tool, replayed))
+}
+
+/// The steps that would make a campaign of this one seed vacuous, such as a slow disk to which nothing was written.
+fn idle_steps(script: &Script, report: &Report) -> impl Iterator<Item = StepCount> {
+    let mut tally = FileTally::new(String::new(), script);
+    tally.count(report);
+    tally.steps.into_iter().filter(|step| !script.may_miss && step.effective == 0)
 }
 
 fn command(tool: &Tool, replayed: &Replayed) -> String {

@@ -82,7 +82,7 @@ pub(crate) fn run(tool: &Tool, args: &WhyArgs) -> u8 {
     drop(progress);
     if !complete && !interrupt.is_requested() {
         print_error(
-            "time is up, so the curve is incomplete; shrink the scenario first, or raise --time",
+            "time is up, so the curve is incomplete; raise --time, or shrink the scenario if it is long",
         );
     }
     let code = if interrupt.is_requested() { INTERRUPTED } else { first.verdict().code() };
@@ -119,7 +119,7 @@ pub(crate) fn run(tool: &Tool, args: &WhyArgs) -> u8 {
     let code = target.write_json(code, &document);
     if prints {
         let finding = first.report.findings().next().unwrap_or_default();
-        let curve = describe(&tool.label(&goal), &moments, decided, &lines);
+        let curve = describe(&tool.label(&goal), &moments, complete, decided, &lines);
         print(&format!("{curve}\n{}: {finding}\n", Heading::of(&first)));
     }
     code
@@ -129,6 +129,7 @@ pub(crate) fn run(tool: &Tool, args: &WhyArgs) -> u8 {
 fn describe(
     goal: &str,
     moments: &[Moment],
+    is_complete: bool,
     decided: Option<(Moment, Moment)>,
     lines: &[&Line],
 ) -> String {
@@ -155,6 +156,9 @@ fn describe(
         );
     }
     match decided {
+        None if !is_complete => {
+            text.push_str("\nno decisive point so far: the curve is incomplete\n");
+        }
         None if moments.iter().map(Moment::share).min() >= Some(50) => {
             text.push_str("\nno decisive point: the failure rate is 50% or more throughout\n");
         }
@@ -224,8 +228,9 @@ mod tests {
     fn curve_without_decisive_point() {
         let summary = |rates: &[u32]| {
             let moment = |&failed| Moment { at: Duration::ZERO, futures: 100, failed };
-            describe("S1", &Vec::from_iter(rates.iter().map(moment)), None, &[])
+            describe("S1", &Vec::from_iter(rates.iter().map(moment)), true, None, &[])
         };
+        assert!(describe("S1", &[], false, None, &[]).ends_with("the curve is incomplete\n"));
         assert!(summary(&[50, 60]).ends_with("50% or more throughout\n"));
         for rates in [&[60, 49][..], &[40, 60], &[]] {
             assert!(summary(rates).contains("never jumps"), "{rates:?}");

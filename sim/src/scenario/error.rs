@@ -73,6 +73,10 @@ pub(super) fn sentence(error: &toml::de::Error) -> String {
     if let Some((unknown, expected)) = quoted(&message, "unknown field `") {
         return match field {
             None => format!("unknown field `{unknown}`; allowed: {}", allowed(expected)),
+            Some("step") if unknown == "for" => {
+                "`for` belongs inside the action, as in pause = { member = 1, for = \"10s\" }"
+                    .to_owned()
+            }
             Some("step") => {
                 let actions = allowed(expected);
                 let actions = actions.strip_prefix("at, ").unwrap_or(&actions);
@@ -153,6 +157,7 @@ fn wanted<'e>(field: &str, expected: &'e str) -> &'e str {
         (_, "u64") => "a whole number from 0 to 18446744073709551615",
         (_, "a nonzero u32") => "a whole number from 1 to 4294967295",
         (_, "a boolean") => "true or false",
+        ("log", _) if expected.starts_with("struct ") => "a table, such as { name = \"raft\" }",
         (_, expected) if expected.starts_with("struct ") => "a table",
         (_, expected) => expected,
     }

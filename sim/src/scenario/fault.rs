@@ -388,7 +388,7 @@ impl Fault {
             Self::Partition { side, .. }
                 if side.is_empty() || side.len() >= usize::from(members) =>
             {
-                Some("`side` must name some members, but not all".to_owned())
+                Some(format!("`side` must name some members, but not all; `members` is {members}"))
             }
             Self::Block { from, to, .. } | Self::Delay { from, to, .. } if from == to => {
                 Some("a link has two ends, so `from` and `to` must differ".to_owned())

@@ -176,6 +176,10 @@ fn syntax_error_messages() {
             of_step("attach = { lease = 7, items = [1] }"),
             "x.toml:6: `items` in attach holds the integer `1`, but must be an array of strings",
         ),
+        (
+            of_step("for = '1s'"),
+            "x.toml:6: `for` belongs inside the action, as in pause = { member = 1, for = \"10s\" }",
+        ),
         (of_step("elect = 1"), "x.toml:6: `elect` in step is the integer `1`, but must be a table"),
         (
             error("[config]\nqueue = 0"),
@@ -268,7 +272,7 @@ fn invalid_value_messages() {
         ),
         (
             of_step("partition = { side = [1, 2, 3] }"),
-            "x.toml:6: `side` must name some members, but not all",
+            "x.toml:6: `side` must name some members, but not all; `members` is 3",
         ),
         (
             of_step("rot = { member = 1, pages = 0 }"),

@@ -133,7 +133,13 @@ impl World {
         let subjects = match what {
             AtMoment::Holder(item, _) => vec![Subject::item(item)],
             AtMoment::Primary(_) => vec![Subject::Topic(Topic::Role)],
-            AtMoment::Leases(_) => [Topic::Entry, Topic::Expiry].map(Subject::Topic).into(),
+            AtMoment::Leases(_) => {
+                // The history of one expired lease shows why it was not renewed.
+                let expired = self.observers.oracle().expired().iter().max_by_key(|(_, at)| **at);
+                let example = expired.filter(|_| actual == Actual::Expired);
+                let topics = [Topic::Entry, Topic::Expiry].map(Subject::Topic);
+                topics.into_iter().chain(example.map(|(id, _)| Subject::Lease(*id))).collect()
+            }
             AtMoment::Present(..) | AtMoment::Items(..) | AtMoment::Remaining { .. } => Vec::new(),
         };
         let expected = describe(what, expect.is_other);

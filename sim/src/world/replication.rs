@@ -49,11 +49,8 @@ impl World {
         let elects = !self.log.is_modelled()
             || self.scenario.upkeep.election_timeout.is_some()
             || !self.allows_faults();
-        Some(match self.log.leader().filter(|leader| self.machines.is_up(*leader)) {
-            Some(leader) => Leaderless::CutOff(leader),
-            None if elects => Leaderless::Electing,
-            None => Leaderless::NotElecting,
-        })
+        let cut_off = self.log.leader().filter(|leader| self.machines.is_up(*leader));
+        Some(Leaderless { cut_off, elects })
     }
 
     /// Calls `call` with the modelled log, if the scenario uses it.

@@ -38,13 +38,27 @@ fn demotion_explains_a_lasting_lease() {
 }
 
 #[test]
+fn missed_count_shows_an_expired_lease() {
+    let scenario = "schema = 6\nduration = '20s'\nexpect = [{ at = '19s', leases = 1 }]\n\
+        step = [{ at = '1s', grant = { lease = 7, ttl = '5s' } }, { at = '3s', renew = { lease = 7 } }]";
+    let lines = evidence("run", scenario);
+    assert!(has(&lines, "renew lease 7") && has(&lines, "lease 7 has 5s left"), "{lines:#?}");
+}
+
+#[test]
 fn missing_leader_is_named_with_its_reason() {
     let crashes = [("4s", "crash = { member = 1 }"), ("4s", "crash = { member = 2 }")];
     let lines = evidence("run", &scenario("", &crashes[..1]));
     assert!(
-        has(&lines, "no leader since 4.000; this log elects one only with `election_timeout`"),
+        has(
+            &lines,
+            "no leader since 4.000; this log holds an election only with `election_timeout`"
+        ),
         "{lines:#?}"
     );
+
+    let lines = evidence("run", &scenario("", &[("4s", "isolate = { member = 1 }")]));
+    assert!(has(&lines, "has no quorum since") && has(&lines, "only with"), "{lines:#?}");
 
     let electing = "[log]\nelection_timeout = '1s'";
     let lines = evidence("run", &scenario(electing, &crashes));

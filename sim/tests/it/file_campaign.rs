@@ -157,6 +157,22 @@ fn log_flag_moves_or_skips_files() {
     assert!(!here.sim("run a.toml --log modelled --json own.json", 0).contains("note:"));
     let hash = |name| here.json(name)["scenarios"][0]["hash"].as_str().unwrap().to_owned();
     assert_eq!(hash("with.json"), hash("own.json"));
+    let note = "ran on the file's own log";
+    assert!(here.sim("replay a.toml --log raft", 0).contains(note));
+    assert!(!here.sim("replay a.toml --log modelled", 0).contains(note));
+}
+
+#[test]
+fn run_warns_of_an_unused_slow_disk() {
+    let file = |grant_at| {
+        format!(
+            "schema = 6\nduration = '9s'\nstep = [{{ at = '{grant_at}', grant = {{ ttl = '1h' }} }},\n\
+             {{ at = '4s', slow-disk = {{ member = 1, by = '1s', for = '2s' }} }}]"
+        )
+    };
+    let here = Directory::with(&[("idle.toml", &file("1s")), ("busy.toml", &file("5s"))]);
+    assert!(here.sim("run idle.toml", 0).contains("warning: idle.toml:4: slow-disk"));
+    assert!(!here.sim("run busy.toml", 0).contains("warning"));
 }
 
 #[test]

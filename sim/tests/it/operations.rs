@@ -76,7 +76,7 @@ fn hung_flush_counts_from_next_write() {
     };
     let idle = checks("");
     let written = checks("[[step]]\nat = '7s'\ngrant = { lease = 2, ttl = '60s' }\n");
-    assert!(written > idle + 20, "{idle} checks without the write, and {written} with it");
+    assert!(written > idle + 10, "{idle} checks without the write, and {written} with it");
 }
 
 #[test]

@@ -350,6 +350,7 @@ impl Oracle {
         // In the middle of a command, the state matches no index.
         let is_mid_command = member.lessor().is_applying();
         self.model(id).metrics.is_partial = is_mid_command;
+        self.model(id).is_applying = member.is_applying();
         let applied = member.applied();
         let digest = member.lessor().digest();
         let before = self.findings.len();

@@ -39,6 +39,8 @@ pub(super) struct MemberModel {
     pub(super) durable: State,
     pub(super) store: Store,
     pub(super) primary: bool,
+    /// Whether the member waits for its host to pass `GoOn`.
+    pub(super) is_applying: bool,
     /// When the member was last promoted, on its clock.
     pub(super) promoted_at: Instant,
     /// When the member last granted each lease, or processed a renew of it.

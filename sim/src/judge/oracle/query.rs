@@ -95,6 +95,10 @@ impl Oracle {
         Some((self.log.get(position)?.index, self.committed_at[position]))
     }
 
+    pub(crate) fn is_applying(&self, member: MemberId) -> bool {
+        self.members.get(&member).is_some_and(|model| model.is_applying)
+    }
+
     /// Each lease with the latest time at which it can be due, on a primary's clock and before smoothing.
     pub(crate) fn latest_deadlines(
         &self,

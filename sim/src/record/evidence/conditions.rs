@@ -29,13 +29,11 @@ struct Condition(String, String);
 
 /// Why a cluster cannot commit.
 #[derive(Clone, Copy)]
-pub(crate) enum Leaderless {
-    /// The log will elect a leader if it can.
-    Electing,
-    /// The modelled log has no election timeout.
-    NotElecting,
-    /// The leader runs, but reaches no majority.
-    CutOff(MemberId),
+pub(crate) struct Leaderless {
+    /// The leader, if it runs but reaches no majority.
+    pub(crate) cut_off: Option<MemberId>,
+    /// Whether the log will elect a leader if it can. The modelled log needs an election timeout for that.
+    pub(crate) elects: bool,
 }
 
 impl Conditions {
@@ -68,16 +66,12 @@ impl Conditions {
     }
 
     pub(crate) fn set_leaderless(&mut self, now: Duration, why: Option<Leaderless>) {
-        let condition = why.map(|why| match why {
-            Leaderless::Electing => Condition("no leader".to_owned(), String::new()),
-            Leaderless::NotElecting => Condition(
-                "no leader".to_owned(),
-                "; this log elects one only with `election_timeout`, or in an `elect` step"
-                    .to_owned(),
-            ),
-            Leaderless::CutOff(leader) => {
-                Condition(format!("leader {leader} has no quorum"), String::new())
-            }
+        let condition = why.map(|Leaderless { cut_off, elects }| {
+            let what = cut_off
+                .map_or("no leader".to_owned(), |leader| format!("leader {leader} has no quorum"));
+            let hint =
+                "; this log holds an election only with `election_timeout`, or in an `elect` step";
+            Condition(what, if elects { "" } else { hint }.to_owned())
         });
         self.set(now, Key::Leader, condition);
     }

@@ -63,7 +63,10 @@ impl World {
 
     fn missing_entry(&self, member: MemberId) -> Option<Obligation> {
         let (index, committed_at) = self.observers.oracle().first_unstored(member)?;
-        let expected = format!("member {member} to store entry {index}");
+        let mut expected = format!("member {member} to store entry {index}");
+        if self.observers.oracle().is_applying(member) {
+            expected += " (it is still applying, so its host must pass `MemberInput::GoOn`)";
+        }
         Some(Obligation::new(Property::L3, committed_at, expected).at(member))
     }
 

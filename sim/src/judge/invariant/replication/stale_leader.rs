@@ -11,6 +11,7 @@ use lessor::{Command, Entry, LeaseId, MemberId, Request, Response, Term, Ttl};
 use crate::judge::Subject;
 use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, Property, Scene};
 use crate::model::Applied;
+use crate::model::text;
 
 /// Keeps every TTL that an ID was granted with, because one delivery can reuse the ID.
 #[derive(Debug, Default)]
@@ -44,9 +45,14 @@ impl FactCheck for StaleLeader {
                 let later =
                     self.elected.iter().rev().find(|(later, at)| *later > term && at < came);
                 if let Some((later, elected_at)) = later {
+                    let renewer = self
+                        .terms
+                        .get(&scene.member)
+                        .map_or("a member that has never led".to_owned(), |term| {
+                            format!("term {term}'s")
+                        });
                     let what = format!(
-                        "expected term {later}'s leader to renew lease {id}, but term \
-                         {term}'s did"
+                        "expected term {later}'s leader to renew lease {id}, but {renewer} did"
                     );
                     let compared = [*elected_at, *came].map(Subject::Event);
                     return Err(Finding::new(Property::S9b, what).about(*id).with(compared));
@@ -59,8 +65,15 @@ impl FactCheck for StaleLeader {
                 ..
             } => {
                 if ttl < requested || !self.granted.contains(&(*id, *ttl)) {
+                    let expected = if ttl < requested {
+                        format!("at least the requested TTL ({requested})")
+                    } else {
+                        let logged = self.granted.iter().filter(|(lease, _)| lease == id);
+                        let logged = Vec::from_iter(logged.map(|(_, ttl)| ttl));
+                        format!("the logged TTL ({})", text::list(&logged, "none"))
+                    };
                     let what = format!(
-                        "expected lease {id}'s logged TTL, at least {requested}, got {ttl}"
+                        "expected {expected} in the response that grants lease {id}, got {ttl}"
                     );
                     return Err(Finding::new(Property::S2a, what).about(*id));
                 }
