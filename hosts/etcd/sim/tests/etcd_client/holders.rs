@@ -124,8 +124,8 @@ async fn register(mut etcd: Etcd, key: fn(i64) -> String) -> Result<(), Error> {
 #[test]
 fn new_lease_replaces_only_one() {
     let by_lease: fn(i64) -> String = |lease| format!("services/{lease}");
-    let leader = |key, campaigns: u32| {
-        etcd_simulation(|| ()).clients(["a", "b"], async move |client| {
+    let leader = |key, names: &[&str], campaigns: u32| {
+        etcd_simulation(|| ()).clients(names.iter().copied(), async move |client| {
             let mut etcd = etcd(&client).await?;
             if client.name() == "a" {
                 tokio::spawn(register(etcd.clone(), key));
@@ -138,11 +138,15 @@ fn new_lease_replaces_only_one() {
             pending().await
         })
     };
-    assert_clean(|| assert_quiet(leader(by_lease, 2), PAUSE));
+    assert_clean(|| assert_quiet(leader(by_lease, &["a", "b"], 2), PAUSE));
+    // Without a second holder, the process may just need fewer leases.
+    assert_prints(&["its key in leader", "(lost-key)"], || {
+        assert_quiet(leader(by_lease, &["a"], 1), PAUSE);
+    });
     // The traffic does not show whether the process still acts as the leader, so the test passes.
     for key in [by_lease, |_| "services/a".to_owned()] {
         assert_prints(&["its key in leader", "client \"b\" holds it now", "(lost-key)"], || {
-            assert_quiet(leader(key, 1), PAUSE);
+            assert_quiet(leader(key, &["a", "b"], 1), PAUSE);
         });
     }
 }
