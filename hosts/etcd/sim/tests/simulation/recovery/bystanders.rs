@@ -13,7 +13,7 @@ use super::machine::Machine;
 use super::run::{Rule, lock};
 
 /// Outlasts an election, and the time for which a member yields to a related cluster before it stops.
-const ENCOUNTER: Duration = Duration::from_secs(6);
+pub(crate) const ENCOUNTER: Duration = Duration::from_secs(6);
 
 impl Cluster {
     /// The other cluster is new, or was restored from its own backup or from one of this cluster.

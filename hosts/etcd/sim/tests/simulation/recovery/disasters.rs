@@ -9,6 +9,7 @@ use lessor_raft::machine::{Advice, Diagnosis, Reader};
 use lessor_sim::machine::Interruption;
 use tokio::time::sleep;
 
+use super::bystanders::ENCOUNTER;
 use super::client;
 use super::cluster::{Backup, Cluster, Start};
 use super::damage::{Damage, JOURNAL, STORE};
@@ -18,6 +19,7 @@ use super::run::{Rule, lock};
 impl Cluster {
     /// Crashes all members, after an idle period or after other faults. Returns when no machine is isolated any longer.
     pub(crate) async fn crash_all(&mut self) {
+        self.disturbed.clear();
         let is_idle = self.run.one_in(6);
         let reconnected = if is_idle {
             Box::pin(self.idle()).await;
@@ -160,6 +162,7 @@ impl Cluster {
         let run = self.run.clone();
         for _ in 0..run.below(5) {
             let machine = run.pick(&self.members);
+            self.disturbed.insert(machine.name.clone());
             match run.below(7) {
                 6 => {
                     machine.note("is defragmented, which a fault may interrupt");
@@ -374,6 +377,8 @@ impl Cluster {
         self.roster().await;
         if has_new_machines {
             self.take_new_machines(founder);
+        } else if self.disturbed.contains(&founder.name) && self.disturbed.len() > 1 {
+            self.must_stand_back(&old, founder).await;
         } else {
             self.must_be_fenced(&old).await;
         }
@@ -409,6 +414,24 @@ impl Cluster {
         }
         self.must_start(machine, Start::Usual).await;
         self.add(machine).await;
+    }
+
+    /// Old members that have taken a write without the founder, after an outage, wait for the operator and do not exit.
+    /// That takes faults at the founder and at another member. In either case only the founder may serve.
+    async fn must_stand_back(&self, old: &[Arc<Machine>], founder: &Arc<Machine>) {
+        old.iter().for_each(|machine| self.spawn(machine, Start::Usual));
+        sleep(ENCOUNTER).await;
+        self.must_serve(founder).await;
+        for machine in old {
+            if machine.process().has_ended() {
+                self.must_exit(machine, &Advice::Rejoin).await;
+            } else if self.serves(machine).await.is_some() {
+                let what = format!("{machine} serves beside the recovered {founder}");
+                return self.run.fail(Rule::Single, what).await;
+            }
+        }
+        self.run.note("the operator gives up the old members' writes");
+        old.iter().for_each(|machine| machine.process().kill());
     }
 
     pub(crate) async fn must_be_fenced(&self, old: &[Arc<Machine>]) {
