@@ -25,7 +25,8 @@ const V0_1_2: Release = Release("3478caa");
 const V0_1_3: Release = Release("3c44aca");
 const V0_1_4: Release = Release("5fea8c3");
 const V0_1_5: Release = Release("d512dda");
-const RELEASES: [Release; 6] = [V0_1_0, V0_1_1, V0_1_2, V0_1_3, V0_1_4, V0_1_5];
+const V0_1_6: Release = Release("c090396");
+const RELEASES: [Release; 7] = [V0_1_0, V0_1_1, V0_1_2, V0_1_3, V0_1_4, V0_1_5, V0_1_6];
 
 #[test]
 fn scenarios_load() {
@@ -37,8 +38,11 @@ fn scenarios_load() {
         load(release, "scenario-raft.toml");
     }
     load(V0_1_1, "scenario-1.toml");
-    load(V0_1_5, "scenario-late-commit.toml");
-    load(V0_1_5, "scenario-lose-lock.toml");
+    for release in [V0_1_5, V0_1_6] {
+        load(release, "scenario-late-commit.toml");
+        load(release, "scenario-lose-lock.toml");
+    }
+    load(V0_1_6, "scenario-roles.toml");
 }
 
 #[test]
@@ -65,13 +69,15 @@ fn seeds_are_saved_whole() {
 
 #[test]
 fn campaign_merges() {
-    // The campaign of 0.1.1 has a liveness failure.
-    for (release, exit_code) in
-        [(V0_1_0, 0), (V0_1_1, 3), (V0_1_2, 0), (V0_1_3, 0), (V0_1_4, 0), (V0_1_5, 0)]
-    {
-        let merged = release.run(&["merge", "campaign.json", "--json", "-"], exit_code);
-        assert_includes(&parse(&merged), &parse(&release.text("campaign.json")), "campaign");
+    let merge = |release: Release, name, exit_code| {
+        let merged = release.run(&["merge", name, "--json", "-"], exit_code);
+        assert_includes(&parse(&merged), &parse(&release.text(name)), name);
+    };
+    for release in RELEASES {
+        // The campaign of 0.1.1 has a liveness failure.
+        merge(release, "campaign.json", if release == V0_1_1 { 3 } else { 0 });
     }
+    merge(V0_1_6, "campaign-3.json", 0);
 }
 
 #[test]
@@ -140,8 +146,8 @@ fn events_file_renders() {
 
 #[test]
 fn events_file_with_clients_renders() {
-    let released =
-        [V0_1_1, V0_1_2, V0_1_3, V0_1_4, V0_1_5].map(|release| release.unpack("events-2.jsonl.gz"));
+    let released = [V0_1_1, V0_1_2, V0_1_3, V0_1_4, V0_1_5, V0_1_6]
+        .map(|release| release.unpack("events-2.jsonl.gz"));
     let fields = |events: &str| -> BTreeSet<String> {
         let clients = events.lines().map(parse).filter(|event| event["k"] == "client");
         clients.flat_map(|event| event.as_object().unwrap().clone()).map(|(key, _)| key).collect()
@@ -159,10 +165,14 @@ fn events_file_with_clients_renders() {
 
 #[test]
 fn events_file_of_failed_run_renders() {
-    for (release, line) in [(V0_1_4, 17), (V0_1_5, 25)] {
+    for (release, line, text) in [
+        (V0_1_4, 17, "lease 7 is present, which was not expected"),
+        (V0_1_5, 25, "lease 7 is present, which was not expected"),
+        (V0_1_6, 25, "expected lease 7 to be absent, but lease 7 is present"),
+    ] {
         let events = release.unpack("events-failed.jsonl.gz");
         let lines = Vec::from_iter(events.lines().map(parse));
-        let finding = format!("line {line}: at 25.000 lease 7 is present, which was not expected");
+        let finding = format!("line {line}: at 25.000 {text}");
         let header =
             json!({ "schema": "lessor-sim/events@1", "verdict": "safety", "findings": [finding] });
         assert_includes(&lines[0], &header, "header");

@@ -58,13 +58,16 @@ mod tests {
     }
 
     #[test]
-    fn load_d512dda_stakes() {
+    fn load_released_stakes() {
         for (name, start, own) in [
-            ("member-1", 1_709_060_172, Stake::Chosen),
-            ("member-2", 261_080_046, Stake::Chosen),
-            ("restored", 807_599_250, Stake::Writes),
+            ("d512dda/member-1", 1_709_060_172, Stake::Chosen),
+            ("d512dda/member-2", 261_080_046, Stake::Chosen),
+            ("d512dda/restored", 807_599_250, Stake::Writes),
+            ("c090396/member-1", 3_758_361_612, Stake::Chosen),
+            ("c090396/member-2", 1_593_190_089, Stake::Chosen),
+            ("c090396/restored", 3_958_712_644, Stake::Writes),
         ] {
-            let fixture = File::open(format!("tests/fixtures/d512dda/{name}.redb.gz")).unwrap();
+            let fixture = File::open(format!("tests/fixtures/{name}.redb.gz")).unwrap();
             let mut store = tempfile::NamedTempFile::new().unwrap();
             std::io::copy(&mut GzDecoder::new(fixture), &mut store).unwrap();
             let stakes = Stakes::load(&Database::open(store.path()).unwrap()).unwrap();

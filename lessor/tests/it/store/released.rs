@@ -137,23 +137,36 @@ fn open_5fea8c3_store() {
 
 #[test]
 fn open_d512dda_store() {
+    let remaining = [597_997, 3_597_999, 8_999_999_997_999];
+    let expected = checkpointed(0x7aff_79a1_4b90_a429, 18_014_619_398_123_753_043, remaining);
+    assert_opens_whole(include_bytes!("../../fixtures/d512dda/store.redb.gz"), &expected);
+}
+
+#[test]
+fn open_c090396_store() {
+    let remaining = [597_999, 3_597_999, 8_999_999_998_000];
+    let expected = checkpointed(0x55da_58df_a1c8_149e, 16_592_895_324_891_631_109, remaining);
+    assert_opens_whole(include_bytes!("../../fixtures/c090396/store.redb.gz"), &expected);
+}
+
+/// A store with one checkpoint of each lease. `remaining` is in milliseconds, in the order of the lease IDs.
+fn checkpointed(digest: u64, id_salt: u64, remaining: [u64; 3]) -> Stored {
     let lease = |number, ttl, remaining| LeaseRecord {
         id: id(number),
         ttl,
         remaining: Some(Ttl::from_millis(remaining)),
     };
-    let expected = Stored {
+    Stored {
         applied: LogIndex(12),
-        digest: Digest::from_u64(0x7aff_79a1_4b90_a429),
-        id_salt: 18_014_619_398_123_753_043,
+        digest: Digest::from_u64(digest),
+        id_salt,
         snapshot: Snapshot {
             leases: vec![
-                lease(-2, Ttl::from_secs(600), 597_997),
-                lease(1, Ttl::from_secs(3_600), 3_597_999),
-                lease(6_849_699_114_789_888_053, Ttl::MAX, 8_999_999_997_999),
+                lease(-2, Ttl::from_secs(600), remaining[0]),
+                lease(1, Ttl::from_secs(3_600), remaining[1]),
+                lease(6_849_699_114_789_888_053, Ttl::MAX, remaining[2]),
             ],
             items: vec![("a".into(), id(1)), (Item::new(&b"lock\xff"[..]), id(-2))],
         },
-    };
-    assert_opens_whole(include_bytes!("../../fixtures/d512dda/store.redb.gz"), &expected);
+    }
 }

@@ -2,6 +2,8 @@
 
 use std::path::PathBuf;
 
+use lessor::backend::RedbBackend;
+use lessor::redb::{Database, ReadableTable as _};
 use lessor::{LogIndex, MemberId};
 use lessor_raft::machine::{Advice, Recovery};
 use lessor_raft::{Admin, Config, OpenError, RaftError, Security};
@@ -155,7 +157,7 @@ async fn member_restored_alone_resumes_once_the_others_are_emptied() {
 
 #[tokio::test]
 async fn stores_that_releases_have_barred() {
-    for release in ["3c44aca", "5fea8c3", "d512dda"] {
+    for release in ["3c44aca", "5fea8c3", "d512dda", "c090396"] {
         let peers = addresses();
         let mut server = member(2, &peers, "");
         unpack(&format!("{release}/barred/lessor.redb.gz"), &file(&server, STORE));
@@ -170,4 +172,33 @@ async fn stores_that_releases_have_barred() {
         assert!(matches!(error.downcast_ref(), Some(RaftError::Barred(_))), "{error}");
         resume(&refused.to_string());
     }
+}
+
+/// The text of the fixture's bar gives the same advice as its code. Once the text is reworded, only the code can.
+#[test]
+fn released_bar_code_decides_advice() {
+    let directory = tempfile::tempdir().unwrap();
+    let store = directory.path().join(STORE);
+    unpack("c090396/barred/lessor.redb.gz", &store);
+    let database = Database::open(&store).unwrap();
+    let write = database.begin_write().unwrap();
+    // The code has a copy of the text, and counts only while the two are equal.
+    for key in ["refused", "bar"] {
+        let mut metadata = write.open_table(RedbBackend::LOG).unwrap();
+        let mut row = metadata.get(key).unwrap().unwrap().value().to_vec();
+        let word = b"recovered";
+        while let Some(start) = row.windows(word.len()).position(|bytes| bytes == word) {
+            row[start..][..word.len()].copy_from_slice(b"different");
+        }
+        metadata.insert(key, &*row).unwrap();
+    }
+    write.commit().unwrap();
+    drop(database);
+
+    let bar = Recovery::new(LogIndex(0)).diagnose_bar(&store).unwrap().unwrap();
+    assert_eq!(bar.advice(), [Advice::Rejoin, Advice::Resume]);
+    assert_eq!(
+        bar.condition(),
+        "member 1 has replaced this member's group by a different one, which lacks any write that only the old group has"
+    );
 }

@@ -212,6 +212,11 @@ async fn store_barred_by_d512dda() {
     resume_barred_store("d512dda").await;
 }
 
+#[tokio::test]
+async fn store_barred_by_c090396() {
+    resume_barred_store("c090396").await;
+}
+
 /// The fixture names the ports of its peers, so it must not run as a member of their group.
 async fn resume_barred_store(release: &str) {
     let mut server = member(2, &addresses(), "");

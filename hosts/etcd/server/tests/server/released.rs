@@ -50,6 +50,11 @@ async fn open_killed_d512dda_server() {
     open_killed_replacement("d512dda", 10_031_917_619_862_900_523, 4_733_591_481_726_416_673).await;
 }
 
+#[tokio::test]
+async fn open_killed_c090396_server() {
+    open_killed_replacement("c090396", 16_055_187_961_937_231_366, 7_290_128_714_595_514_711).await;
+}
+
 /// The member is a replacement, so its ID comes from the `member-id` file and not from its name.
 async fn open_killed_replacement(release: &str, cluster_id: u64, member_id: u64) {
     let files = ["cluster-token", "lessor.redb", "lessor.redb.journal", "member-id"];
@@ -83,7 +88,7 @@ async fn open_killed_server(
 
 #[tokio::test]
 async fn restore_released_backups() {
-    for release in ["e71565a", "3478caa", "3c44aca", "5fea8c3", "d512dda"] {
+    for release in ["e71565a", "3478caa", "3c44aca", "5fea8c3", "d512dda", "c090396"] {
         let mut server = server();
         let [backup, store] =
             ["backup", "lessor.redb"].map(|name| server.directory.path().join(name));
