@@ -91,47 +91,15 @@ fn open_3478caa_store() {
 
 #[test]
 fn open_3c44aca_store() {
-    let lease = |number, ttl, remaining| LeaseRecord {
-        id: id(number),
-        ttl,
-        remaining: Some(Ttl::from_millis(remaining)),
-    };
-    let expected = Stored {
-        applied: LogIndex(12),
-        digest: Digest::from_u64(0x7af3_bd91_2b21_522c),
-        id_salt: 8_080_422_361_056_868_556,
-        snapshot: Snapshot {
-            leases: vec![
-                lease(-2, Ttl::from_secs(600), 597_997),
-                lease(1, Ttl::from_secs(3_600), 3_597_999),
-                lease(6_849_699_114_789_888_053, Ttl::MAX, 8_999_999_998_000),
-            ],
-            items: vec![("a".into(), id(1)), (Item::new(&b"lock\xff"[..]), id(-2))],
-        },
-    };
+    let remaining = [597_997, 3_597_999, 8_999_999_998_000];
+    let expected = checkpointed(0x7af3_bd91_2b21_522c, 8_080_422_361_056_868_556, remaining);
     assert_opens_whole(include_bytes!("../../fixtures/3c44aca/store.redb.gz"), &expected);
 }
 
 #[test]
 fn open_5fea8c3_store() {
-    let lease = |number, ttl, remaining| LeaseRecord {
-        id: id(number),
-        ttl,
-        remaining: Some(Ttl::from_millis(remaining)),
-    };
-    let expected = Stored {
-        applied: LogIndex(12),
-        digest: Digest::from_u64(0x55e6_14ef_c237_669b),
-        id_salt: 2_169_062_812_330_059_964,
-        snapshot: Snapshot {
-            leases: vec![
-                lease(-2, Ttl::from_secs(600), 597_999),
-                lease(1, Ttl::from_secs(3_600), 3_597_999),
-                lease(6_849_699_114_789_888_053, Ttl::MAX, 8_999_999_997_999),
-            ],
-            items: vec![("a".into(), id(1)), (Item::new(&b"lock\xff"[..]), id(-2))],
-        },
-    };
+    let remaining = [597_999, 3_597_999, 8_999_999_997_999];
+    let expected = checkpointed(0x55e6_14ef_c237_669b, 2_169_062_812_330_059_964, remaining);
     assert_opens_whole(include_bytes!("../../fixtures/5fea8c3/store.redb.gz"), &expected);
 }
 
