@@ -41,6 +41,8 @@ pub(crate) struct FileTally {
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct StepCount {
+    #[serde(skip)]
+    position: Option<usize>,
     pub(crate) line: usize,
     pub(crate) text: String,
     /// The number of seeds in which the step took effect.
@@ -103,8 +105,12 @@ impl FileTally {
         let has_answer = |step: &&ScriptStep| {
             matches!(step.action, Instruction::Request { expected: Some(_), .. })
         };
-        let step =
-            |it: &ScriptStep| StepCount { line: it.line, text: it.action_in_words(), effective: 0 };
+        let step = |it: &ScriptStep| StepCount {
+            position: it.position,
+            line: it.line,
+            text: it.action_in_words(),
+            effective: 0,
+        };
         let answers =
             script.steps.iter().filter(has_answer).map(|it| (it.line, it.action_in_words()));
         let expects =
@@ -131,7 +137,8 @@ impl FileTally {
     pub(crate) fn count(&mut self, report: &Report) {
         let fulfilment = &report.trace.fulfilment;
         for step in &mut self.steps {
-            step.effective += usize::from(fulfilment.effective.contains(&step.line));
+            step.effective +=
+                usize::from(step.position.is_some_and(|it| fulfilment.effective.contains(&it)));
         }
         for expectation in &mut self.expectations {
             if fulfilment.missed.iter().any(|miss| miss.line == expectation.line) {

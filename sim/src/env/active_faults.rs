@@ -66,12 +66,19 @@ impl Lasting {
     /// Marks the matching faults as having had an effect, and returns the kinds of those newly
     /// marked.
     pub fn meet(&mut self, which: impl Fn(&Fault) -> bool) -> Vec<FaultKind> {
-        let fresh = self.0.values_mut().filter(|active| !active.had_effect && which(&active.fault));
-        let meet = |active: &mut ActiveFault| {
+        self.meet_steps(which).map(|(_, kind)| kind).collect()
+    }
+
+    /// As [`meet`](Self::meet), with the step of each fault.
+    pub(crate) fn meet_steps(
+        &mut self,
+        which: impl Fn(&Fault) -> bool,
+    ) -> impl Iterator<Item = (usize, FaultKind)> {
+        let fresh = self.0.iter_mut().filter(move |(_, it)| !it.had_effect && which(&it.fault));
+        fresh.map(|(step, active)| {
             active.had_effect = true;
-            active.fault.kind()
-        };
-        fresh.map(meet).collect()
+            (*step, active.fault.kind())
+        })
     }
 
     fn faults(&self) -> impl Iterator<Item = &Fault> {

@@ -17,7 +17,6 @@ use super::socket::Socket;
 use super::task::spawn;
 use super::{Shared, lock, spin};
 use crate::judge::Kind;
-use crate::scenario::operation::Disruption;
 use crate::world::Endpoint;
 
 pub(super) struct SimPlatform {
@@ -77,8 +76,9 @@ impl Platform for SimPlatform {
         let member = self.member;
         let open = Arc::new(());
         let accept = move |cx: &mut Context<'_>| {
-            let is_exhausted = |it: &Disruption| matches!(it, Disruption::Descriptors { limit } if Arc::strong_count(&open) > *limit);
-            if !incoming.is_empty() && shared.world().conditions(member).any(is_exhausted) {
+            if !incoming.is_empty()
+                && Arc::strong_count(&open) > shared.world().descriptor_limit(member)
+            {
                 return Poll::Ready(Some(Err(io::Error::other("too many open files"))));
             }
             let accepted = |socket: Socket| Ok(Box::new(socket.counted_by(&open)) as Stream);

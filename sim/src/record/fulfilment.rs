@@ -14,7 +14,7 @@ use crate::scenario::AnswerKind;
 pub(crate) struct Fulfilment {
     /// The virtual time from which the scenario's times count.
     pub(crate) origin: Duration,
-    /// The lines of the steps that took effect.
+    /// The positions of the steps that took effect.
     pub(crate) effective: BTreeSet<usize>,
     /// The lines of the expectations that were checked and met.
     pub(crate) met: BTreeSet<usize>,

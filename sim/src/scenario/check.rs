@@ -110,7 +110,8 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<Script, ScenarioError> {
                            out its commands";
             return Err(diagnostic(self::diagnostic(named, message)));
         }
-        scenario.steps.push(ScriptStep { at, line, action, variables, downtime });
+        let position = Some(scenario.steps.len());
+        scenario.steps.push(ScriptStep { position, at, line, action, variables, downtime });
     }
     scenario.steps.sort_by_key(|step| step.at);
     scenario.take_settings_from_steps();

@@ -81,9 +81,11 @@ pub(crate) struct ScriptExpect {
     pub(crate) is_other: bool,
 }
 
-/// An instruction and its time. Equality ignores the line.
+/// An instruction and its time. Equality ignores the position and the line.
 #[derive(Clone, Debug)]
 pub(crate) struct ScriptStep {
+    /// Identifies the step while draws reorder the steps, and shrinking removes some. A generated step has none.
+    pub(crate) position: Option<usize>,
     pub(crate) at: Duration,
     /// The line in the file, or 0 for a generated step.
     pub(crate) line: usize,
@@ -260,7 +262,7 @@ impl Script {
 
 impl ScriptStep {
     pub(crate) fn new(at: Duration, line: usize, action: Instruction) -> Self {
-        Self { at, line, action, variables: Variables::default(), downtime: None }
+        Self { position: None, at, line, action, variables: Variables::default(), downtime: None }
     }
 
     /// The value of the action's `for`.
@@ -296,7 +298,7 @@ impl ScriptStep {
 
 impl PartialEq for ScriptStep {
     fn eq(&self, other: &Self) -> bool {
-        let Self { at, line: _, action, variables, downtime } = self;
+        let Self { position: _, at, line: _, action, variables, downtime } = self;
         (at, action, variables, downtime)
             == (&other.at, &other.action, &other.variables, &other.downtime)
     }

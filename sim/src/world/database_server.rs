@@ -21,7 +21,7 @@ impl World {
         member: MemberId,
         process: u64,
     ) -> Result<(), BackendError> {
-        if !self.conditions(member).any(|it| matches!(it, Disruption::LoseLock {})) {
+        if !self.meets(member, &Disruption::LoseLock {}) {
             return Ok(());
         }
         Err(self.disconnect_store(member, process, "the store has lost its lock"))
@@ -34,11 +34,11 @@ impl World {
         process: u64,
         transaction: Transaction,
     ) -> Result<Transaction, BackendError> {
-        let unfenced = self.conditions(member).find_map(|it| {
+        let mut late = self.meet_conditions(member, |it| {
             let Disruption::LateCommit { unfenced } = it else { return None };
             Some(*unfenced)
         });
-        let Some(unfenced) = unfenced else { return Ok(transaction) };
+        let Some(unfenced) = late.next() else { return Ok(transaction) };
         self.machines.storage_mut(member).delay_commit(LateCommit { transaction, unfenced });
         Err(self.disconnect_store(member, process, "the connection broke during the commit"))
     }

@@ -61,7 +61,12 @@ impl World {
                 let fault = Fault::Isolate { member, span: None };
                 self.emit(None, Kind::Ordered { step, fault: &fault });
                 self.faults.active_mut().begin(step, fault);
-                self.faults.count_injected(FaultKind::Isolate, 1);
+                self.faults.outcomes.begin(
+                    self.run.now(),
+                    step,
+                    Some(FaultKind::Isolate.name()),
+                    1,
+                );
                 // The isolated member may have been the leader.
                 self.health.record_mut().disturb(self.run.now());
             }
@@ -99,6 +104,8 @@ impl World {
             |member: &MemberId| primary.is_some_and(|it| self.are_connected(it, *member));
         let log = self.scenario.log;
         let change = log.commit + log.apply + log.confirm + self.scenario.disks.latency;
+        let losses =
+            self.faults.outcomes.counts().remove(FaultKind::Lose.name()).unwrap_or_default();
         let end = End {
             owed: !self.allows_faults() && 2 * running > self.machines.len(),
             primary,
@@ -108,7 +115,7 @@ impl World {
                 .healthy_since(&core)
                 .map_or(self.now(), |since| since.min(self.now())),
             clock: primary.map_or(lessor::Instant::ZERO, |it| self.clock(it).read(self.now())),
-            losses: u32::try_from(self.faults.effective(FaultKind::Lose)).unwrap_or(u32::MAX),
+            losses: u32::try_from(losses.effective).unwrap_or(u32::MAX),
             latency: 4 * change + self.network.round_trips(),
             ..End::default()
         };

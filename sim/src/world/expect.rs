@@ -24,10 +24,10 @@ impl World {
             Ok(()) => {}
             // The step that gives the name had no effect, so there is nothing to compare with.
             Err(why @ Vacant(Selector::Name(_))) => {
-                return self.faults.had_no_effect(
-                    None,
-                    format!("line {line}: the expectation was not checked: {why}"),
-                );
+                return self
+                    .faults
+                    .outcomes
+                    .report_other(format!("line {line}: the expectation was not checked: {why}"));
             }
             Err(why) => {
                 return self.record_expectation(
@@ -218,12 +218,13 @@ impl World {
         for step in self.machines.ids().filter_map(|id| self.machines.storage(id).pending_crash()) {
             let location = self.steps.location(step);
             self.faults
-                .had_no_effect(Some(step), format!("{location}: no commit triggered the crash"));
+                .outcomes
+                .require(step, format!("{location}: no commit triggered the crash"));
         }
         let left = self.log.consensus().losses_left();
         if left > 0 {
             let line = format!("{left} proposals that were to be lost were never made");
-            self.faults.had_no_effect(None, line);
+            self.faults.outcomes.report_other(line);
         }
     }
 }

@@ -28,11 +28,12 @@ pub(super) enum HasEffect {
 impl World {
     /// Injects the built-in fault of a step.
     pub(super) fn inject_fault(&mut self, step: usize, fault: &Fault) {
-        self.faults.count_injected(fault.kind(), fault.times());
+        self.faults.outcomes.begin(self.run.now(), step, Some(fault.kind().name()), fault.times());
         self.emit(None, Kind::Ordered { step, fault });
         let members = &self.target_states(fault);
         let effect = if self.is_applicable(fault) {
             self.steps.arm_downtime(step);
+            fault.members().first().inspect(|member| self.faults.outcomes.arm(step, **member));
             self.apply(step, fault)
         } else {
             HasEffect::Never
@@ -41,10 +42,10 @@ impl World {
             self.emit(None, Kind::Struck { fault, members });
         }
         match effect {
-            HasEffect::Now => self.faults.record_effect(fault.kind()),
+            HasEffect::Now => self.faults.outcomes.record_effect(step),
             HasEffect::Later => {}
             HasEffect::Never => {
-                self.faults.had_no_effect(Some(step), self.steps.no_effect(step));
+                self.faults.outcomes.require(step, self.steps.no_effect(step));
                 if fault.span().is_some() {
                     self.emit(None, Kind::Over { step, fault, why: OverBy::Nothing });
                 }
@@ -231,20 +232,20 @@ impl World {
                 HasEffect::Later
             }
             Fault::CreateAtOnce { engines, count, power_fails } => {
-                self.create_at_once(fault, engines, count, power_fails)
+                self.create_at_once(step, fault, engines, count, power_fails)
             }
             Fault::HoldStore { member, .. } => {
                 self.activate(step, Some(member), fault, "a host transaction blocks commits")
             }
-            _ => self.apply_to_log(fault),
+            _ => self.apply_to_log(step, fault),
         }
     }
 
-    fn apply_to_log(&mut self, fault: &Fault) -> HasEffect {
+    fn apply_to_log(&mut self, step: usize, fault: &Fault) -> HasEffect {
         match *fault {
             Fault::Elect { member } => {
                 self.health.record_mut().disturb(self.run.now());
-                self.faults.campaigns(member, true);
+                self.faults.campaigns(member, Some(step));
                 self.with_modelled_log(|raft, now| raft.elect(now, member));
                 HasEffect::Later
             }
@@ -396,6 +397,7 @@ impl World {
 
     fn create_at_once(
         &mut self,
+        step: usize,
         fault: &Fault,
         engines: u8,
         count: u32,
@@ -406,7 +408,7 @@ impl World {
         for _ in 0..count {
             let creation = create_at_once(engines, power_fails, self.machines.draw_for_disk());
             self.emit(None, Kind::CreatedAtOnce(&creation));
-            self.faults.record_effect(fault.kind());
+            self.faults.outcomes.record_effect(step);
         }
         HasEffect::Later
     }

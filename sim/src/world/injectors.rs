@@ -13,6 +13,8 @@ use crate::scenario::{Fault, Injection, Instruction, PartName, Span};
 enum Started {
     /// The operation is complete. The flag says whether it had an effect.
     Done(bool),
+    /// The fault has an effect once an operation hits it.
+    Waiting,
     Running(Box<dyn Injector>),
 }
 
@@ -26,12 +28,14 @@ impl World {
         let words = format!("{} starts", injection.fault);
         let role = self.with_role(injection.member);
         self.observers.recorder_mut().record(self.run.now(), Some(role), "fault", words);
-        let injector = self.faults.registry().build(injection).expect("it was validated");
+        let (name, injector) = self.faults.registry().build(injection).expect("it was validated");
+        self.faults.outcomes.begin(self.run.now(), step, Some(name), 1);
         self.start_injector(step, injector, injection.member, injection.span);
     }
 
     pub(super) fn start_operation(&mut self, step: usize, operation: &Operation) {
         let Operation { member, span, ref what } = *operation;
+        self.faults.outcomes.begin(self.run.now(), step, Some(what.name()), 1);
         let applies = self.allows_faults() && self.scenario.offers(what.needs());
         if let Some((kind, words)) = operation.narrate().filter(|_| applies) {
             let role = what.has_member().then(|| self.with_role(member));
@@ -41,20 +45,17 @@ impl World {
             _ if !applies => Started::Done(false),
             Activity::Client(workload) => self.start_workload(member, workload),
             Activity::Admin(procedure) => self.start_procedure(step, member, span, &procedure),
-            Activity::Fault(fault) => self.start_disruption(member, span, fault),
+            Activity::Fault(fault) => self.start_disruption(step, member, span, fault),
         };
         match started {
-            Started::Running(injector) => {
-                self.start_injector(step, (what.name(), injector), member, span);
-            }
+            Started::Running(injector) => return self.start_injector(step, injector, member, span),
             Started::Done(false) => {
-                self.faults.count_operation(step, what.name(), Some(self.steps.no_effect(step)));
+                return self.faults.outcomes.require(step, self.steps.no_effect(step));
             }
-            Started::Done(true) => {
-                self.faults.count_operation(step, what.name(), None);
-                what.impairs().into_iter().for_each(|impaired| self.impair_at(member, impaired));
-            }
+            Started::Done(true) => self.faults.outcomes.record_effect(step),
+            Started::Waiting => {}
         }
+        what.impairs().into_iter().for_each(|impaired| self.impair_at(member, impaired));
     }
 
     fn start_workload(&mut self, member: MemberId, workload: Workload) -> Started {
@@ -112,20 +113,27 @@ impl World {
     )]
     fn start_disruption(
         &mut self,
+        step: usize,
         member: MemberId,
         span: Option<Span>,
         fault: Disruption,
     ) -> Started {
         match fault {
-            Disruption::Client(fault) => Started::Done(self.inject_at_clients(fault)),
+            Disruption::Client(fault) => {
+                if self.inject_at_clients(step, fault) {
+                    Started::Waiting
+                } else {
+                    Started::Done(false)
+                }
+            }
             Disruption::EditStore { edit } => {
                 Started::Running(Box::new(EditStore { edit, is_killed: false }))
             }
             Disruption::Flap { down, up } => Started::Running(Box::new(Flap { down, up })),
             Disruption::Trigger(spec) => Started::Running(Box::new(Trigger::new(spec))),
             Disruption::Reset {} => {
-                self.network.reset_connections(self.now(), member);
-                Started::Done(true)
+                self.network.reset_connections(self.now(), member, step);
+                Started::Waiting
             }
             // The Raft log is in the same file, which no server holds.
             Disruption::LateCommit { .. } | Disruption::LoseLock {}
@@ -138,8 +146,8 @@ impl World {
                     self.lose_lock(member, self.end_of(span));
                 }
                 self.machines.storage_mut(member).take_written();
-                self.deployment.impose(member, lasting, self.end_of(span));
-                Started::Done(true)
+                self.deployment.impose(step, member, lasting, self.end_of(span));
+                Started::Waiting
             }
         }
     }
@@ -147,13 +155,13 @@ impl World {
     fn start_injector(
         &mut self,
         step: usize,
-        injector: (&'static str, Box<dyn Injector>),
+        injector: Box<dyn Injector>,
         member: MemberId,
         span: Option<Span>,
     ) {
         let until = self.end_of(span);
-        let no_effect = self.steps.no_effect(step);
-        self.faults.start_injector(step, injector, member, until, no_effect);
+        self.faults.outcomes.require(step, self.steps.no_effect(step));
+        self.faults.start_injector(step, injector, member, until);
         self.wake_injector(step);
     }
 
@@ -223,7 +231,7 @@ impl World {
                 self.agenda.plan_and_wake(now.saturating_add(delay), Due::Injector(running.step()));
             }
             if has_effect {
-                self.faults.injector_had_effect(running);
+                self.faults.outcomes.fire(now, running.step());
             }
         }
         self.faults.return_injectors(all);

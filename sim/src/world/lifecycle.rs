@@ -136,7 +136,7 @@ impl World {
         }
         let log_fails = self.machines.process_mut(member).take_log_failure();
         if log_fails {
-            self.faults.record_effect(FaultKind::FailLog);
+            self.faults.complete(FaultKind::FailLog, member);
         }
         let has_reason = self.is_stopping(member)
             || self.machines.process(member).is_failing()
@@ -167,7 +167,7 @@ impl World {
         self.emit(Some(member), Kind::Failed { error, met, rotten, opening });
         let DiskFailures { refused, failed_syncs } = met;
         for _ in 0..failed_syncs {
-            self.faults.record_effect(FaultKind::FailSync);
+            self.faults.fire(self.run.now(), FaultKind::FailSync.name(), member);
         }
         if refused > 0 {
             self.faults.count_hit_at(FaultKind::FullDisk, member);
@@ -212,7 +212,7 @@ impl World {
             return self.machines.cancel_work(member);
         }
         self.emit_disk_operations(member);
-        self.faults.record_effect(FaultKind::Crash);
+        self.faults.fire(self.run.now(), FaultKind::Crash.name(), member);
         let storage = self.machines.storage_mut(member);
         let waited = storage.complete_crash();
         let cut = storage.disk().last_cut();

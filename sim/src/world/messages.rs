@@ -165,16 +165,15 @@ impl World {
         if pipe.is_closed() || is_rejected || self.is_broken(pipe, from) {
             return Written::Reset;
         }
-        let limit = |end: Endpoint| end.member().map_or(u32::MAX, |it| self.bandwidth(it));
+        let mut limit = |end: Endpoint| end.member().map_or(u32::MAX, |it| self.bandwidth(it));
         let bandwidth = limit(from).min(limit(to));
         let mut count = bytes.len().min(pipe.room(bandwidth));
         if count == 0 || pipe.peers().is_some_and(|(from, _)| self.is_dead(from)) {
             return Written::Full(pipe.rejected_at().map(|_| self.now() + RETRANSMISSION_TIMEOUT));
         }
-        let was_reset = |member| self.network.was_reset_after(member, pipe.opened());
-        if (from.member().is_some_and(was_reset) || to.member().is_some_and(was_reset))
-            && !self.clients.is_half_open(pipe)
-        {
+        let resets = [from, to].map(|end| self.network.reset_after(end.member()?, pipe.opened()));
+        if resets != [None; 2] && !self.clients.is_half_open(pipe) {
+            resets.into_iter().flatten().for_each(|step| self.faults.outcomes.record_effect(step));
             // Break the connection in the middle of a frame.
             count = count.div_ceil(2);
             pipe.reset(self.now());

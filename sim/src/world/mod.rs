@@ -345,6 +345,8 @@ impl World {
             Some(Task::Inject(injection)) => return self.start_custom(step, &injection),
             Some(Task::Operation(operation)) => return self.start_operation(step, &operation),
             Some(Task::Request(to)) => {
+                self.faults.outcomes.begin(self.run.now(), step, None, 1);
+                self.faults.outcomes.record_effect(step);
                 self.send_request(Caller::Step(step), to, self.steps.request(step), false);
             }
             Some(Task::Fault(fault)) => {

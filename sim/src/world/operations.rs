@@ -62,24 +62,51 @@ impl World {
 
     /// The lasting faults of a member, besides the primitive ones.
     pub(crate) fn conditions(&self, member: MemberId) -> impl Iterator<Item = &Disruption> {
-        self.deployment.conditions(self.now(), member)
+        self.deployment.conditions(self.now(), member).map(|(_, condition)| condition)
     }
 
-    pub(crate) fn refuses_connections(&self, member: MemberId) -> bool {
-        self.conditions(member).any(|it| matches!(it, Disruption::Refuse {}))
+    /// An operation hits the member's conditions that `select` returns a value for, and so gives them an effect.
+    pub(crate) fn meet_conditions<T>(
+        &mut self,
+        member: MemberId,
+        select: impl Fn(&Disruption) -> Option<T>,
+    ) -> std::vec::IntoIter<T> {
+        let conditions = self.deployment.conditions(self.run.now(), member);
+        let met = conditions.filter_map(|(step, condition)| {
+            select(condition).inspect(|_| self.faults.outcomes.record_effect(step))
+        });
+        Vec::from_iter(met).into_iter()
     }
 
-    pub(crate) fn cannot_spool(&self, member: MemberId) -> bool {
-        self.conditions(member).any(|it| matches!(it, Disruption::FullSpool {}))
+    /// As `meet_conditions`, for one without parameters. Returns whether the member has it.
+    pub(super) fn meets(&mut self, member: MemberId, condition: &Disruption) -> bool {
+        self.meet_conditions(member, |it| (it == condition).then_some(())).next().is_some()
+    }
+
+    pub(crate) fn refuses_connections(&mut self, member: MemberId) -> bool {
+        self.meets(member, &Disruption::Refuse {})
+    }
+
+    pub(crate) fn cannot_spool(&mut self, member: MemberId) -> bool {
+        self.meets(member, &Disruption::FullSpool {})
+    }
+
+    /// The most connections that a member can have open, as it accepts one.
+    pub(crate) fn descriptor_limit(&mut self, member: MemberId) -> usize {
+        let limit = |it: &Disruption| {
+            let Disruption::Descriptors { limit } = it else { return None };
+            Some(*limit)
+        };
+        self.meet_conditions(member, limit).min().unwrap_or(usize::MAX)
     }
 
     /// A member's bandwidth, in bytes per second for each connection.
-    pub(super) fn bandwidth(&self, member: MemberId) -> u32 {
+    pub(super) fn bandwidth(&mut self, member: MemberId) -> u32 {
         let limit = |it: &Disruption| {
             let Disruption::Throttle { bytes_per_second } = it else { return None };
             Some(bytes_per_second.get())
         };
-        self.conditions(member).filter_map(limit).min().unwrap_or(100 << 20)
+        self.meet_conditions(member, limit).min().unwrap_or(100 << 20)
     }
 
     // Membership.
@@ -147,10 +174,10 @@ impl World {
         self.deployment.complete_change(member, joins);
         if joins {
             self.emit(Some(member), Kind::GroupChanged { joins });
-            self.faults.record_effect(FaultKind::Join);
+            self.faults.complete(FaultKind::Join, member);
         } else if self.machines.process(member).state() != ProcessState::Gone {
             self.emit(Some(member), Kind::GroupChanged { joins });
-            self.faults.record_effect(FaultKind::Leave);
+            self.faults.complete(FaultKind::Leave, member);
             self.end_process(member);
             self.machines.process_mut(member).decommission();
         }
@@ -257,7 +284,6 @@ impl World {
         for member in self.members() {
             self.restart(member);
             if member != founder {
-                self.faults.count_injected(FaultKind::Join, 1);
                 self.request_change(member, true, Duration::ZERO);
             }
         }

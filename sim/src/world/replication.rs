@@ -68,12 +68,14 @@ impl World {
             }
             Note::Deposed { .. } => None,
             Note::Lost { member, .. } => {
-                self.faults.record_effect(FaultKind::Lose);
+                self.faults.fire(self.run.now(), FaultKind::Lose.name(), *member);
                 self.health.record_mut().disturb(self.run.now());
                 Some(*member)
             }
             Note::Repeated => {
-                self.faults.record_effect(FaultKind::Repeat);
+                if let Some(member) = self.log.modelled().and_then(Raft::poll_repeater) {
+                    self.faults.fire(self.run.now(), FaultKind::Repeat.name(), member);
+                }
                 None
             }
             Note::NotElected { candidate, .. } => {
@@ -246,7 +248,7 @@ impl World {
         }
         let able = self.members().filter(|member| self.can_lead(*member)).collect();
         if let Some(candidate) = self.log.draw_candidate(able, !self.allows_faults()) {
-            self.faults.campaigns(candidate, false);
+            self.faults.campaigns(candidate, None);
             self.with_modelled_log(|raft, now| raft.elect(now, candidate));
         }
     }

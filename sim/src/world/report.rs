@@ -8,6 +8,7 @@ use strum::VariantArray as _;
 
 use super::World;
 use super::parts::observers::Unseen;
+use super::parts::outcomes::Outcome;
 use crate::compat;
 use crate::judge::{HISTORY_PROPERTIES, Property, registry};
 use crate::record::coverage::{MARK_NEEDS, MARKS};
@@ -22,41 +23,33 @@ impl World {
         let virtual_time = first.or(self.run.ended_at()).unwrap_or(self.scenario.duration);
         let mut report = Report {
             stopped_at: self.run.until().filter(|_| violations.is_empty()),
-            without_effect: self
-                .faults
-                .without_effect()
-                .iter()
-                .map(|(_, line)| line.clone())
-                .collect(),
-            faults: self.faults.counts().clone(),
+            without_effect: self.faults.outcomes.without_effect().cloned().collect(),
+            faults: self.faults.outcomes.counts(),
             ..self.observers.report(&self.scenario, virtual_time, |lease| self.client_of(lease))
         };
-        if let Some(count) = report.faults.get_mut(<&str>::from(DisruptionKind::Client)) {
-            count.effective = count.effective.saturating_sub(self.clients.unfired_faults());
-        }
         let oracle = self.observers.oracle();
         report.trace.reword_first_line(
             self.scenario.describe_parts(oracle.uses_log(), oracle.uses_store()),
         );
         report.hidden = self.hidden(&report);
-        report.trace.fulfilment.effective = self.effective_lines(&report);
+        report.trace.fulfilment.effective = self.effective_steps(&report);
         report
     }
 
-    /// The lines of the file's steps that have run and had an effect.
-    fn effective_lines(&self, report: &Report) -> BTreeSet<usize> {
-        let idle =
-            BTreeSet::from_iter(self.faults.without_effect().iter().filter_map(|(step, _)| *step));
-        // The effects of lasting and armed faults are counted by kind.
-        let is_idle_kind = |name: &str| {
-            report.faults.get(name).is_some_and(|count| count.effective == 0)
-                && !report.hidden.contains(name)
+    /// The positions of the steps that had an effect, or whose effect the host does not show.
+    fn effective_steps(&self, report: &Report) -> BTreeSet<usize> {
+        let is_hidden = |outcome: &Outcome| {
+            !self.shows_all()
+                && !outcome.is_required()
+                && outcome.name.is_some_and(|name| report.hidden.contains(name))
         };
-        let effective = self
-            .steps
-            .started()
-            .filter(|(number, step)| !idle.contains(number) && !is_idle_kind(step.action.name()));
-        effective.map(|(_, step)| step.line).collect()
+        let effective = self.faults.outcomes.iter().filter(|it| it.had_effect() || is_hidden(it));
+        effective.filter_map(|outcome| self.scenario.steps.get(outcome.step)?.position).collect()
+    }
+
+    fn shows_all(&self) -> bool {
+        let oracle = self.observers.oracle();
+        self.shows_state() && oracle.uses_log() && oracle.uses_store()
     }
 
     /// The event log, if one was requested.
@@ -67,8 +60,7 @@ impl World {
     /// The properties, marks and faults that this run's host, log or store cannot show.
     fn hidden(&self, report: &Report) -> BTreeSet<&'static str> {
         let oracle = self.observers.oracle();
-        let uses_all = self.shows_state() && oracle.uses_log() && oracle.uses_store();
-        let unseen = self.unobserved(report).filter(|_| !uses_all);
+        let unseen = self.unobserved(report).filter(|_| !self.shows_all());
         // Without a log, these have compared only empty stores.
         let trivial = [Property::S4b, Property::S5].into_iter().filter(|_| !oracle.follows_log());
         let has_handle = self.observers.sees(Unseen::Handle);
@@ -90,9 +82,10 @@ impl World {
     fn unobserved(&self, report: &Report) -> impl Iterator<Item = &'static str> {
         let properties = self.observers.oracle().judged().by_id();
         let marks = MARKS.iter().map(|(_, name, _)| *name).zip(report.marks.iter().copied());
-        let faults =
-            FaultKind::VARIANTS.iter().map(|kind| (kind.name(), self.faults.effective(*kind)));
-        let registered = self.faults.counts().iter().map(|(name, it)| (*name, it.effective));
+        let faults = FaultKind::VARIANTS
+            .iter()
+            .map(|kind| (kind.name(), report.faults.get(kind.name()).map_or(0, |it| it.effective)));
+        let registered = report.faults.iter().map(|(name, it)| (*name, it.effective));
         properties
             .chain(marks)
             .chain(faults)

@@ -46,8 +46,14 @@ impl World {
         };
         // A request that is never sent has no answer to check.
         self.steps.take_answer(step);
-        action.fault().inspect(|fault| self.faults.count_injected(fault.kind(), fault.times()));
-        self.faults.had_no_effect(Some(step), format!("{}: {why}", self.steps.no_effect(step)));
+        let name = action.fault().map(|fault| fault.kind().name());
+        self.faults.outcomes.begin(
+            self.run.now(),
+            step,
+            name,
+            action.fault().map_or(1, Fault::times),
+        );
+        self.faults.outcomes.require(step, format!("{}: {why}", self.steps.no_effect(step)));
         false
     }
 
@@ -62,7 +68,8 @@ impl World {
         if resolved.is_err() || 2 * ending.core.len() <= self.scenario.members.into() {
             ending.core.clear();
             self.faults
-                .had_no_effect(None, "`core` named no majority, so all members healed".to_owned());
+                .outcomes
+                .report_other("`core` named no majority, so all members healed".to_owned());
         }
         self.scenario.ending = Some(ending);
     }
@@ -79,7 +86,7 @@ impl World {
                 "`times_from` had no effect: no primary was seen within {}",
                 text::span(waited)
             );
-            self.faults.had_no_effect(None, line);
+            self.faults.outcomes.report_other(line);
         }
         self.note_role(format!("the scenario's times count from {}", text::moment(waited)));
         self.observers.fulfilment_mut().origin = waited;

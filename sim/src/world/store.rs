@@ -79,7 +79,7 @@ impl World {
             let Disruption::ThrottleDisk { bytes_per_second } = it else { return None };
             Some(*bytes_per_second)
         };
-        let Some(rate) = self.conditions(member).filter_map(limit).min() else {
+        let Some(rate) = self.meet_conditions(member, limit).min() else {
             return Duration::ZERO;
         };
         Duration::from_secs(self.machines.storage_mut(member).take_written()) / rate.get()
@@ -146,7 +146,7 @@ impl World {
     pub(crate) fn opened_again(&mut self, member: MemberId, refusal: Option<&str>) {
         self.emit(Some(member), Kind::OpenedAgain(refusal));
         if refusal.is_some() {
-            self.faults.record_effect(FaultKind::OpenAgain);
+            self.faults.complete(FaultKind::OpenAgain, member);
         }
     }
 

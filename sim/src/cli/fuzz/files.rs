@@ -174,7 +174,7 @@ fn title(file: &FileTally) -> String {
 fn counts(file: &FileTally, failures: &Failures<'_>, all: bool) -> String {
     let seeds = file.tally.seeds.len();
     let mut lines = String::new();
-    for StepCount { line, text, effective } in
+    for StepCount { line, text, effective, .. } in
         file.steps.iter().filter(|it| all || it.effective < seeds)
     {
         let _ = writeln!(lines, "  line {line}: {text} took effect in {effective} of {seeds}");

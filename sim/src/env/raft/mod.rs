@@ -41,6 +41,8 @@ pub struct Raft {
     events: VecDeque<(MemberId, LogEvent)>,
     /// Log events for the trace.
     notes: Vec<Note>,
+    /// The member of each [`Note::Repeated`], which has no field for it.
+    repeaters: VecDeque<MemberId>,
     #[cfg(test)]
     bug: Option<tests::InjectedBug>,
 }
@@ -111,6 +113,7 @@ impl Raft {
             messages: VecDeque::new(),
             events: VecDeque::new(),
             notes: Vec::new(),
+            repeaters: VecDeque::new(),
             #[cfg(test)]
             bug: None,
         }
@@ -280,6 +283,11 @@ impl Raft {
     /// Drains the log's events since the last call.
     pub fn take_notes(&mut self) -> Vec<Note> {
         std::mem::take(&mut self.notes)
+    }
+
+    /// The member of the next [`Note::Repeated`].
+    pub(crate) fn poll_repeater(&mut self) -> Option<MemberId> {
+        self.repeaters.pop_front()
     }
 
     /// The leader of the newest term that has one.

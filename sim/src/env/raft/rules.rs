@@ -583,6 +583,7 @@ impl Raft {
         if repeats {
             peer.repeats -= 1;
             self.notes.push(Note::Repeated);
+            self.repeaters.push_back(member);
         }
         repeats
     }

@@ -242,7 +242,7 @@ impl ClientNetwork {
     ) -> io::Result<Socket> {
         reach(process, Endpoint::Member(member)).await?;
         let server = lock(&self.servers).get(&(member, port)).cloned().filter(|(number, _)| {
-            let world = process.shared.world();
+            let mut world = process.shared.world();
             world.is_running(member, *number) && !world.refuses_connections(member)
         });
         let (_, accept) = server.ok_or(ErrorKind::ConnectionRefused)?;

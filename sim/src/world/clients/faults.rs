@@ -29,8 +29,8 @@ impl World {
         let now = self.now();
         let name = self.clients.name(client);
         self.clients.survey(|survey| survey.record(now, name, window, call));
-        if let Some(fault) = self.clients.trigger(client, window, call) {
-            self.inject_client_fault(client, &fault);
+        if let Some((step, fault)) = self.clients.trigger(client, window, call) {
+            self.inject_client_fault(step, client, &fault);
         }
     }
 
@@ -75,13 +75,13 @@ impl World {
     }
 
     /// Injects a client fault, or arms it if it waits for a window. Returns whether its target client exists.
-    pub(in crate::world) fn inject_at_clients(&mut self, fault: ClientFault) -> bool {
+    pub(in crate::world) fn inject_at_clients(&mut self, step: usize, fault: ClientFault) -> bool {
         self.clients.prepare_recipes(&self.scenario);
         let Some(client) = self.clients.target_of(&fault) else { return false };
         if fault.on.is_some() {
-            self.clients.armed.push(fault);
+            self.clients.armed.push((step, fault));
         } else {
-            self.inject_client_fault(client, &fault);
+            self.inject_client_fault(step, client, &fault);
         }
         true
     }
@@ -95,18 +95,21 @@ impl World {
         self.clients.survey(Survey::record_stop_handler);
     }
 
-    fn inject_client_fault(&mut self, client: usize, fault: &ClientFault) {
-        if fault.action == ClientAction::Stop && self.clients.catch_sigterm {
-            for client in 0..self.clients.all.len() {
+    fn inject_client_fault(&mut self, step: usize, client: usize, fault: &ClientFault) {
+        let is_signal = fault.action == ClientAction::Stop && self.clients.catch_sigterm;
+        let targets = if is_signal { 0..self.clients.all.len() } else { client..client + 1 };
+        for client in targets {
+            if is_signal {
                 self.clients[client].await_stop();
-                self.inject_at_client(client, fault);
             }
-        } else {
-            self.inject_at_client(client, fault);
+            if self.inject_at_client(client, fault) {
+                self.faults.outcomes.fire(self.run.now(), step);
+            }
         }
     }
 
-    fn inject_at_client(&mut self, client: usize, fault: &ClientFault) {
+    /// Returns whether the fault has hit the client.
+    pub(super) fn inject_at_client(&mut self, client: usize, fault: &ClientFault) -> bool {
         let healed = self.scenario.ending.as_ref().map_or(Duration::MAX, |ending| ending.at);
         let lasts = fault.lasts.0.min(healed.saturating_sub(self.now()));
         let state = &self.clients[client];
@@ -114,7 +117,7 @@ impl World {
         let is_ignored =
             fault.action == ClientAction::Stop && state.process() != Process::Stoppable;
         if lasts.is_zero() || !state.is_up() || is_ignored {
-            return;
+            return false;
         }
         let until = self.now().saturating_add(lasts);
         self.clients[client].inject(self.run.now(), fault, lasts);
@@ -140,6 +143,7 @@ impl World {
             text += &format!(", with a response to {call} in flight");
         }
         self.note_until(client, ("fault", Topic::Fault.into()), &text, Some(until));
+        true
     }
 }
 

@@ -23,7 +23,6 @@ impl World {
     }
 
     pub(crate) fn isolate_host(&mut self, host: usize, lasts: Duration) {
-        let name = self.clients.name(host).to_owned();
-        self.inject_at_clients(ClientFault::new(ClientAction::Partition, Span(lasts), Some(name)));
+        self.inject_at_client(host, &ClientFault::new(ClientAction::Partition, Span(lasts), None));
     }
 }

@@ -49,8 +49,8 @@ pub(crate) struct Clients {
     imitated: BTreeMap<String, Duration>,
     /// Empty until the clients are created.
     all: Vec<Client>,
-    /// Faults that wait for their window.
-    armed: Vec<ClientFault>,
+    /// Faults that wait for their window, each with its step.
+    armed: Vec<(usize, ClientFault)>,
     /// Set in the survey run, which records the windows that the clients reach.
     survey: Option<Arc<Mutex<Survey>>>,
     /// Filled at the end of a run.
@@ -97,11 +97,6 @@ impl Clients {
         if let Some(survey) = &self.survey {
             record(&mut survey.lock().unwrap_or_else(PoisonError::into_inner));
         }
-    }
-
-    /// How many faults still wait for their window.
-    pub(crate) fn unfired_faults(&self) -> u64 {
-        self.armed.len() as u64
     }
 
     /// How many clients are up.
@@ -304,14 +299,14 @@ impl Clients {
         client: usize,
         window: ClientWindow,
         call: Option<&str>,
-    ) -> Option<ClientFault> {
-        let position = self.armed.iter().position(|fault| {
+    ) -> Option<(usize, ClientFault)> {
+        let position = self.armed.iter().position(|(_, fault)| {
             fault.on == Some(window)
                 && (fault.call.is_none() || fault.call.as_deref() == call)
                 && fault.client.as_ref().is_none_or(|name| *name == self.names[client])
                 && (fault.holder != Some(true) || self.holder == client)
         })?;
-        if let Some(skip @ 1..) = &mut self.armed[position].skip {
+        if let Some(skip @ 1..) = &mut self.armed[position].1.skip {
             *skip -= 1;
             return None;
         }
@@ -322,7 +317,7 @@ impl Clients {
     pub(crate) fn watches_awaits(&self, now: Duration, client: usize) -> bool {
         self.all[client].is_stalled(now)
             || self.survey.is_some()
-            || self.armed.iter().any(|fault| fault.on == Some(ClientWindow::Await))
+            || self.armed.iter().any(|(_, fault)| fault.on == Some(ClientWindow::Await))
     }
 }
 

@@ -21,8 +21,8 @@ pub(crate) struct Deployment {
     leaving: BTreeSet<MemberId>,
     /// How many removals of intact voters were requested while another member had lost its log.
     leaving_after_loss: usize,
-    /// The lasting disruptions, each with its member and its end time.
-    conditions: Vec<(MemberId, Disruption, Duration)>,
+    /// The lasting disruptions, each with its step, its member and its end time.
+    conditions: Vec<(usize, MemberId, Disruption, Duration)>,
     /// How often each member's address has changed.
     moves: BTreeMap<MemberId, u32>,
     /// Whether an address may be unreplicated, because the cluster has not been healthy for long since it changed.
@@ -140,8 +140,14 @@ impl Deployment {
             .collect()
     }
 
-    pub(crate) fn impose(&mut self, member: MemberId, condition: Disruption, until: Duration) {
-        self.conditions.push((member, condition, until));
+    pub(crate) fn impose(
+        &mut self,
+        step: usize,
+        member: MemberId,
+        condition: Disruption,
+        until: Duration,
+    ) {
+        self.conditions.push((step, member, condition, until));
     }
 
     pub(crate) fn heal(&mut self) {
@@ -152,10 +158,10 @@ impl Deployment {
         &self,
         now: Duration,
         member: MemberId,
-    ) -> impl Iterator<Item = &Disruption> {
+    ) -> impl Iterator<Item = (usize, &Disruption)> {
         let active =
-            self.conditions.iter().filter(move |(of, _, until)| *of == member && now < *until);
-        active.map(|(_, condition, _)| condition)
+            self.conditions.iter().filter(move |(_, of, _, until)| *of == member && now < *until);
+        active.map(|(step, _, condition, _)| (*step, condition))
     }
 
     pub(crate) fn begin_call(&mut self, now: Duration) -> Arc<Duration> {

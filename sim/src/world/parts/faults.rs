@@ -1,13 +1,13 @@
 //! The faults of a run, built-in and registered: which are active, and which have had an effect.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use lessor::MemberId;
 
+use super::outcomes::Outcomes;
 use crate::env::active_faults::Lasting;
 use crate::fault::{Context, Injector, Registry};
-use crate::record::report::FaultCount;
 use crate::scenario::{Fault, FaultKind};
 
 #[derive(Default)]
@@ -15,22 +15,17 @@ pub(crate) struct Faults {
     active: Lasting,
     registry: Registry,
     injectors: Vec<RunningInjector>,
-    /// How often each fault was injected and how often it had an effect, by the fault's name.
-    counts: BTreeMap<&'static str, FaultCount>,
-    /// The report's lines for faults that had no effect, each with its step.
-    without_effect: Vec<(Option<usize>, String)>,
-    /// The members that campaign because of a step, until they win or lose.
-    candidates: BTreeSet<MemberId>,
+    pub(crate) outcomes: Outcomes,
+    /// The members that campaign because of a step, each with that step, until they win or lose.
+    candidates: BTreeMap<MemberId, usize>,
 }
 
 /// The registered fault of a step.
 pub(crate) struct RunningInjector {
     step: usize,
-    name: &'static str,
     member: MemberId,
     until: Duration,
     actions: usize,
-    had_effect: bool,
     injector: Box<dyn Injector>,
 }
 
@@ -44,43 +39,30 @@ impl Faults {
         &mut self.active
     }
 
-    pub(crate) fn counts(&self) -> &BTreeMap<&'static str, FaultCount> {
-        &self.counts
-    }
-
-    pub(crate) fn without_effect(&self) -> &[(Option<usize>, String)] {
-        &self.without_effect
-    }
-
-    pub(crate) fn had_no_effect(&mut self, step: Option<usize>, line: String) {
-        self.without_effect.push((step, line));
-    }
-
-    pub(crate) fn count_injected(&mut self, kind: FaultKind, times: u64) {
-        self.count(kind.name()).ordered += times;
-    }
-
-    /// How often this kind has had an effect.
-    pub(crate) fn effective(&self, kind: FaultKind) -> u64 {
-        self.counts.get(kind.name()).map_or(0, |count| count.effective)
-    }
-
-    pub(crate) fn record_effect(&mut self, kind: FaultKind) {
-        self.count(kind.name()).effective += 1;
-    }
-
-    /// A member campaigns, because of a step or an election timeout.
-    pub(crate) fn campaigns(&mut self, candidate: MemberId, is_ordered: bool) {
-        self.candidates.remove(&candidate);
-        if is_ordered {
-            self.candidates.insert(candidate);
+    /// A fault that was armed at a member fires.
+    pub(crate) fn fire(&mut self, now: Duration, name: &str, member: MemberId) {
+        if let Some(step) = self.outcomes.armed(name, member) {
+            self.outcomes.fire(now, step);
         }
+    }
+
+    /// Work that a step has started at a member completes.
+    pub(crate) fn complete(&mut self, kind: FaultKind, member: MemberId) {
+        if let Some(step) = self.outcomes.armed(kind.name(), member) {
+            self.outcomes.record_effect(step);
+        }
+    }
+
+    /// A member campaigns, because of this step or else an election timeout.
+    pub(crate) fn campaigns(&mut self, candidate: MemberId, step: Option<usize>) {
+        self.candidates.remove(&candidate);
+        self.candidates.extend(step.map(|step| (candidate, step)));
     }
 
     /// A campaign has ended.
     pub(crate) fn election_ends(&mut self, candidate: MemberId, is_elected: bool) {
-        if self.candidates.remove(&candidate) && is_elected {
-            self.record_effect(FaultKind::Elect);
+        if let Some(step) = self.candidates.remove(&candidate).filter(|_| is_elected) {
+            self.outcomes.record_effect(step);
         }
     }
 
@@ -91,8 +73,8 @@ impl Faults {
 
     /// An operation hits these active faults. Each counts as effective once.
     pub(crate) fn count_hit(&mut self, which: impl Fn(&Fault) -> bool) {
-        for kind in self.active.meet(which) {
-            self.record_effect(kind);
+        for (step, _) in self.active.meet_steps(which) {
+            self.outcomes.record_effect(step);
         }
     }
 
@@ -104,36 +86,14 @@ impl Faults {
         &self.registry
     }
 
-    /// The step is reported with the line `no_effect` until its injector has an effect.
     pub(crate) fn start_injector(
         &mut self,
         step: usize,
-        (name, injector): (&'static str, Box<dyn Injector>),
+        injector: Box<dyn Injector>,
         member: MemberId,
         until: Duration,
-        no_effect: String,
     ) {
-        self.count_operation(step, name, Some(no_effect));
-        self.injectors.push(RunningInjector {
-            step,
-            name,
-            member,
-            until,
-            actions: 0,
-            had_effect: false,
-            injector,
-        });
-    }
-
-    pub(crate) fn count_operation(
-        &mut self,
-        step: usize,
-        name: &'static str,
-        no_effect: Option<String>,
-    ) {
-        self.count(name).ordered += 1;
-        self.count(name).effective += u64::from(no_effect.is_none());
-        self.without_effect.extend(no_effect.map(|line| (Some(step), line)));
+        self.injectors.push(RunningInjector { step, member, until, actions: 0, injector });
     }
 
     pub(crate) fn has_injectors(&self) -> bool {
@@ -148,17 +108,6 @@ impl Faults {
 
     pub(crate) fn return_injectors(&mut self, injectors: Vec<RunningInjector>) {
         self.injectors = injectors;
-    }
-
-    pub(crate) fn injector_had_effect(&mut self, running: &mut RunningInjector) {
-        if !std::mem::replace(&mut running.had_effect, true) {
-            self.count(running.name).effective += 1;
-            self.without_effect.retain(|(step, _)| *step != Some(running.step));
-        }
-    }
-
-    fn count(&mut self, name: &'static str) -> &mut FaultCount {
-        self.counts.entry(name).or_default()
     }
 }
 

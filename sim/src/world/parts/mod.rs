@@ -12,6 +12,7 @@ pub(super) mod log;
 pub(super) mod machines;
 pub(super) mod network;
 pub(super) mod observers;
+pub(super) mod outcomes;
 pub(super) mod pipe;
 pub(super) mod process;
 mod random;

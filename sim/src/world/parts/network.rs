@@ -17,8 +17,8 @@ pub(crate) struct Network {
     random: ChaCha8Rng,
     /// How many messages were sent.
     sent: u64,
-    /// A member's connections that are older than this break at their next write.
-    reset_at: BTreeMap<MemberId, Duration>,
+    /// A member's connections that are older than this time break at their next write, because of this step.
+    reset_at: BTreeMap<MemberId, (Duration, usize)>,
 }
 
 impl Network {
@@ -36,12 +36,13 @@ impl Network {
         Packet { number: self.sent, content }
     }
 
-    pub(crate) fn reset_connections(&mut self, now: Duration, member: MemberId) {
-        self.reset_at.insert(member, now);
+    pub(crate) fn reset_connections(&mut self, now: Duration, member: MemberId, step: usize) {
+        self.reset_at.insert(member, (now, step));
     }
 
-    pub(crate) fn was_reset_after(&self, member: MemberId, opened: Duration) -> bool {
-        self.reset_at.get(&member).is_some_and(|at| *at > opened)
+    /// The step that has reset a member's connection of this age, if any.
+    pub(crate) fn reset_after(&self, member: MemberId, opened: Duration) -> Option<usize> {
+        self.reset_at.get(&member).filter(|(at, _)| *at > opened).map(|(_, step)| *step)
     }
 
     /// An upper bound on the network latency of an operation that takes a few round trips, if no message is lost.

@@ -19,8 +19,6 @@ pub(crate) struct Steps {
     original: usize,
     /// How many added steps have not run.
     pending: usize,
-    /// The steps of the file that have started.
-    started: Vec<usize>,
     /// The steps whose downtime begins when their member's process exits.
     downtimes: Vec<(MemberId, usize)>,
     /// The last response to each request whose expected answer is still to be checked.
@@ -52,15 +50,7 @@ impl Steps {
             matches!(all[*step].action, Instruction::Request { expected: Some(_), .. })
         };
         let answers = (0..original).filter(expects).map(|step| (step, AnswerKind::None)).collect();
-        Self {
-            all,
-            original,
-            pending: 0,
-            started: Vec::new(),
-            downtimes: Vec::new(),
-            answers,
-            retries: BTreeMap::new(),
-        }
+        Self { all, original, pending: 0, downtimes: Vec::new(), answers, retries: BTreeMap::new() }
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -120,8 +110,6 @@ impl Steps {
             if !allows_faults {
                 return None;
             }
-        } else if self.all[step].line > 0 {
-            self.started.push(step);
         }
         Some(match action {
             Instruction::Fault(fault) => Task::Fault(fault.clone()),
@@ -193,10 +181,6 @@ impl Steps {
         let last = self.answers.remove(&step)?;
         let Instruction::Request { expected, .. } = self.all[step].action else { no_request() };
         Some((self.all[step].line, expected?, last))
-    }
-
-    pub(crate) fn started(&self) -> impl Iterator<Item = (usize, &ScriptStep)> {
-        self.started.iter().map(|step| (*step, &self.all[*step]))
     }
 
     /// The variables and the action of a step that has placeholders.

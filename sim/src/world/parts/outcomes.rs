@@ -1,0 +1,116 @@
+//! What became of each step. Every count and message about the effects of faults is derived from this record.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use lessor::MemberId;
+
+use crate::record::report::FaultCount;
+
+#[derive(Default)]
+pub(crate) struct Outcomes {
+    /// In the order in which the steps were due.
+    steps: Vec<Outcome>,
+    /// The report's lines for what had no effect and is no step, such as `times_from`.
+    others: Vec<String>,
+}
+
+pub(crate) struct Outcome {
+    pub(crate) step: usize,
+    /// The name under which the report counts the step. A request has none.
+    pub(crate) name: Option<&'static str>,
+    /// When the step was due or, if it has waited for a moment such as a commit, when it first fired.
+    pub(crate) began: Duration,
+    count: FaultCount,
+    /// The member at which the step waits for its effect.
+    armed_at: Option<MemberId>,
+    /// The report's line if the step has no effect, which makes the run vacuous. Without it, `run` only warns.
+    required: Option<String>,
+}
+
+impl Outcome {
+    pub(crate) fn had_effect(&self) -> bool {
+        self.count.effective > 0
+    }
+
+    pub(crate) fn is_required(&self) -> bool {
+        self.required.is_some()
+    }
+}
+
+impl Outcomes {
+    /// Records a step that is due, and can have `times` effects.
+    pub(crate) fn begin(
+        &mut self,
+        now: Duration,
+        step: usize,
+        name: Option<&'static str>,
+        times: u64,
+    ) {
+        let count = FaultCount { ordered: times, effective: 0 };
+        self.steps.push(Outcome { step, name, began: now, count, armed_at: None, required: None });
+    }
+
+    pub(crate) fn record_effect(&mut self, step: usize) {
+        let count = &mut self.of(step).count;
+        count.effective = count.ordered.min(count.effective + 1);
+    }
+
+    /// Records an effect of a step that has done nothing while it waited.
+    pub(crate) fn fire(&mut self, now: Duration, step: usize) {
+        let outcome = self.of(step);
+        if !outcome.had_effect() {
+            outcome.began = now;
+        }
+        self.record_effect(step);
+    }
+
+    /// Makes a step wait for an effect that a simulated part reports only by member.
+    pub(crate) fn arm(&mut self, step: usize, member: MemberId) {
+        self.of(step).armed_at = Some(member);
+    }
+
+    /// The step that has caused an effect at a member. It is the latest, because arming replaces an earlier fault.
+    pub(crate) fn armed(&self, name: &str, member: MemberId) -> Option<usize> {
+        let is_armed = |it: &&Outcome| {
+            it.armed_at == Some(member)
+                && !it.is_required()
+                && it.name == Some(name)
+                && it.count.effective < it.count.ordered
+        };
+        self.steps.iter().rfind(is_armed).map(|outcome| outcome.step)
+    }
+
+    /// Reports the step with this line, unless it has an effect.
+    pub(crate) fn require(&mut self, step: usize, line: String) {
+        self.of(step).required = Some(line);
+    }
+
+    pub(crate) fn report_other(&mut self, line: String) {
+        self.others.push(line);
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Outcome> {
+        self.steps.iter()
+    }
+
+    pub(crate) fn without_effect(&self) -> impl Iterator<Item = &String> {
+        let idle = self.steps.iter().filter(|outcome| !outcome.had_effect());
+        idle.flat_map(|outcome| &outcome.required).chain(&self.others)
+    }
+
+    pub(crate) fn counts(&self) -> BTreeMap<&'static str, FaultCount> {
+        let mut counts = BTreeMap::<_, FaultCount>::new();
+        for Outcome { name, count, .. } in &self.steps {
+            let Some(name) = name else { continue };
+            let sum = counts.entry(*name).or_default();
+            sum.ordered += count.ordered;
+            sum.effective += count.effective;
+        }
+        counts
+    }
+
+    fn of(&mut self, step: usize) -> &mut Outcome {
+        self.steps.iter_mut().rfind(|outcome| outcome.step == step).expect("the step has begun")
+    }
+}
