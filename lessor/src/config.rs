@@ -114,6 +114,21 @@ pub struct Config {
 }
 
 impl Config {
+    /// Derives two settings from the log's election timeout, as etcd does, so that leases outlast a failover.
+    /// [`min_ttl`](Self::min_ttl) becomes one and a half timeouts, rounded up to whole seconds, and
+    /// [`extend`](Self::extend) becomes one timeout. The defaults are those for 1 s.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// let config = lessor::Config::default().with_election_timeout(Duration::from_secs(5));
+    /// assert_eq!((config.min_ttl, config.extend), (lessor::Ttl::from_secs(8), Duration::from_secs(5)));
+    /// ```
+    #[must_use]
+    pub fn with_election_timeout(self, timeout: Duration) -> Self {
+        let secs = u64::try_from((timeout.as_millis() * 3 / 2).div_ceil(1_000)).unwrap_or(u64::MAX);
+        self.with_min_ttl(Ttl::from(Duration::from_secs(secs)).min(Ttl::MAX)).with_extend(timeout)
+    }
+
     /// Sets [`min_ttl`](Self::min_ttl).
     #[must_use]
     pub fn with_min_ttl(mut self, min_ttl: impl Into<Ttl>) -> Self {

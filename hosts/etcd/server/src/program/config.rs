@@ -412,9 +412,7 @@ fn set_timing(raft: &mut lessor_raft::Config, args: &Args) -> Result<(), String>
     }
     raft.tick = Duration::from_millis(heartbeat);
     raft.election_ticks = u32::try_from(election / heartbeat).expect("the flags have a range");
-    // As in etcd: a lease outlasts an election, and a new leader adds that time to each.
-    raft.leases.min_ttl = lessor::Ttl::from_secs((election * 3 / 2).div_ceil(1_000));
-    raft.leases.extend = Duration::from_millis(election);
+    raft.leases = raft.leases.clone().with_election_timeout(Duration::from_millis(election));
     Ok(())
 }
 
