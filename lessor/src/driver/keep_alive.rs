@@ -136,10 +136,11 @@ impl Handle {
         let guard = KeepAlive { probe, executor: self.executor().clone(), task };
         let mut link = GuardLink { validity: validity.clone(), sender };
         let lessee = Lessee { handle: self.clone(), runtime, id, validity };
+        self.executor().report(Milestone::Relies(id, Some(guard.deadline())));
         let renewing = async move {
             let lost = tokio::select! {
                 biased;
-                () = link.sender.closed() => return,
+                () = link.sender.closed() => return lessee.report(None),
                 lost = lessee.renew_until_lost(asked, ttl) => lost,
             };
             link.report(lost);
@@ -243,7 +244,12 @@ impl<R: Runtime> Lessee<R> {
             }
             validity.deadline = end;
             validity.last_error = failure.clone();
+            self.report(Some(end));
         }
+    }
+
+    fn report(&self, deadline: Option<Instant>) {
+        self.handle.executor().report(Milestone::Relies(self.id, deadline));
     }
 
     /// Sleeps until `deadline`. It loops because a runtime may wake early.

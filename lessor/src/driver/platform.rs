@@ -2,7 +2,7 @@
 
 use std::pin::Pin;
 
-use crate::{Instant, Item, LogIndex};
+use crate::{Instant, Item, LeaseId, LogIndex};
 
 /// What an executor runs on.
 pub trait ExecutorPlatform: Send + Sync {
@@ -40,4 +40,6 @@ pub enum Milestone<'a> {
     Lagged(&'a Item),
     /// The client checked a lease or a lock, and found it valid.
     Checked,
+    /// The client's keep-alive guard relies on this lease until a new deadline. Without one, the guard was dropped.
+    Relies(LeaseId, Option<Instant>),
 }

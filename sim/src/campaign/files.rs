@@ -1,15 +1,19 @@
 //! The results of a campaign over the seeds of scenario files. These types are the JSON of `fuzz FILE --json`.
 
-use std::collections::BTreeSet;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::answers::{Answer, RangeValues, Samples};
 use super::seeds::{Ended, MergeError, Tally};
 use crate::record::report::{Report, Verdict};
-use crate::scenario::{Instruction, ScenarioError, Script, ScriptStep};
+use crate::scenario::variables::Drawn;
+use crate::scenario::{Instruction, ScenarioError, Script, ScriptExpect, ScriptStep};
 
 /// The version of the format. It shares its numbers with that of a [`Tally`], because `merge` reads both.
-pub(crate) const SCHEMA: u64 = 3;
+pub(crate) const SCHEMA: u64 = 4;
+/// The first version, which lacks the fields that have a default.
+pub(crate) const FIRST_SCHEMA: u64 = 3;
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct FileCampaign {
@@ -34,30 +38,22 @@ pub(crate) struct FileTally {
     /// The scenario on that log, as TOML.
     scenario: String,
     may_miss: bool,
+    /// The note that `min_ttl` raises a TTL of the file.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) raised_ttl: Option<String>,
     pub(crate) steps: Vec<StepCount>,
-    pub(crate) expectations: Vec<ExpectationCount>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) ranges: Vec<RangeValues>,
+    pub(crate) expectations: Vec<Answer>,
     pub(crate) tally: Tally,
 }
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct StepCount {
-    #[serde(skip)]
-    position: Option<usize>,
     pub(crate) line: usize,
     pub(crate) text: String,
     /// The number of seeds in which the step took effect.
     pub(crate) effective: usize,
-}
-
-/// The results of an `[[expect]]`, or of a step's `answer`.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct ExpectationCount {
-    pub(crate) line: usize,
-    pub(crate) text: String,
-    /// The number of seeds that met it.
-    pub(crate) met: usize,
-    /// The seeds that missed it. The remaining seeds did not check it.
-    pub(crate) missed: BTreeSet<u64>,
 }
 
 impl FileCampaign {
@@ -87,9 +83,12 @@ impl FileCampaign {
                 own.effective += other.effective;
             }
             for (own, other) in own.expectations.iter_mut().zip(other.expectations) {
-                own.met += other.met;
-                own.missed.extend(other.missed);
+                own.merge(other);
             }
+            for (own, other) in own.ranges.iter_mut().zip(other.ranges) {
+                own.ms_by_seed.extend(other.ms_by_seed);
+            }
+            own.summarise();
         }
         Ok(())
     }
@@ -97,33 +96,23 @@ impl FileCampaign {
 
 impl FileTally {
     pub(crate) fn new(file: String, script: &Script) -> Self {
-        // A request to a numbered member is always sent.
-        let may_be_idle = |step: &&ScriptStep| {
-            !matches!(step.action, Instruction::Request { .. })
-                || !step.variables.members.is_empty()
-        };
-        let has_answer = |step: &&ScriptStep| {
-            matches!(step.action, Instruction::Request { expected: Some(_), .. })
-        };
-        let step = |it: &ScriptStep| StepCount {
-            position: it.position,
-            line: it.line,
-            text: it.action_in_words(),
-            effective: 0,
-        };
-        let answers =
-            script.steps.iter().filter(has_answer).map(|it| (it.line, it.action_in_words()));
+        let step =
+            |it: &ScriptStep| StepCount { line: it.line, text: it.action_in_words(), effective: 0 };
+        let answers = script.steps.iter().filter(|it| it.answer_id().is_some());
+        let answers = answers.map(|it| (it.line, it.action_in_words()));
         let expects =
             script.expects.iter().map(|it| (it.line, format!("expect = {}", it.in_words())));
-        let expectation =
-            |(line, text)| ExpectationCount { line, text, met: 0, missed: BTreeSet::new() };
+        let expectation = |(line, text)| Answer { line, text, ..Answer::default() };
+        let range = |it: Drawn| RangeValues { text: it.range, ms_by_seed: Samples::new() };
         Self {
             file,
             name: script.name.clone(),
             log: script.log_name.to_string(),
             scenario: script.to_toml(),
             may_miss: script.may_miss,
-            steps: script.steps.iter().filter(may_be_idle).map(step).collect(),
+            raised_ttl: script.describe_raised_ttl(),
+            steps: fallible_steps(script).map(step).collect(),
+            ranges: script.draw().1.into_iter().map(range).collect(),
             expectations: answers.chain(expects).map(expectation).collect(),
             tally: Tally::default(),
         }
@@ -133,27 +122,54 @@ impl FileTally {
         Script::from_toml(format!("{}.toml", self.name), &self.scenario)
     }
 
-    /// Counts what became of the steps and expectations in one run.
-    pub(crate) fn count(&mut self, report: &Report) {
+    /// Counts what became of the steps and expectations in one run of the file's script.
+    pub(crate) fn count(&mut self, script: &Script, report: &Report) {
+        let seed = report.seed;
         let fulfilment = &report.trace.fulfilment;
-        for step in &mut self.steps {
-            step.effective +=
-                usize::from(step.position.is_some_and(|it| fulfilment.effective.contains(&it)));
+        let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        for (count, step) in self.steps.iter_mut().zip(fallible_steps(script)) {
+            count.effective += usize::from(fulfilment.had_effect(step));
         }
-        for expectation in &mut self.expectations {
-            if fulfilment.missed.iter().any(|miss| miss.line == expectation.line) {
-                expectation.missed.insert(report.seed);
-            } else if fulfilment.met.contains(&expectation.line) {
-                expectation.met += 1;
+        for (range, drawn) in self.ranges.iter_mut().zip(script.with_seed(seed).draw().1) {
+            range.ms_by_seed.insert(seed, millis(drawn.value));
+        }
+        let answers = script.steps.iter().filter_map(ScriptStep::answer_id);
+        let ids = answers.chain(script.expects.iter().map(ScriptExpect::id));
+        for (answer, id) in self.expectations.iter_mut().zip(ids) {
+            if let Some(caveat) = fulfilment.met.get(&id) {
+                answer.met += 1;
+                caveat.iter().for_each(|it| *answer.caveats.entry(it.clone()).or_default() += 1);
+            } else if fulfilment.missed.iter().any(|miss| miss.id == id) {
+                answer.missed.insert(seed);
+            } else {
+                answer.unchecked.insert(seed);
+            }
+            if let Some(delay) = fulfilment.delays.get(&id) {
+                let step = fallible_steps(script).position(|it| it.position == Some(delay.step));
+                answer
+                    .add_delays(step.expect("every fault is listed"), [(seed, millis(delay.time))]);
             }
         }
+    }
+
+    /// Derives the figures from the seeds that were counted.
+    pub(crate) fn summarise(&mut self) {
+        self.expectations.iter_mut().for_each(|answer| answer.summarise(&self.ranges));
     }
 
     pub(crate) fn verdict(&self) -> Verdict {
         // The seeds that were not run here may give a step its effect.
         let is_whole = self.tally.campaign.of == 1 && self.tally.ended == Ended::Done;
-        let has_idle_step = !self.may_miss && self.steps.iter().any(|step| step.effective == 0);
-        let is_vacuous = is_whole && (has_idle_step || self.tally.seeds.is_empty());
+        let has_gap = self.steps.iter().any(|step| step.effective == 0)
+            || self.expectations.iter().any(|it| it.met == 0 && it.missed.is_empty());
+        let is_vacuous = is_whole && (has_gap && !self.may_miss || self.tally.seeds.is_empty());
         self.tally.worst().max(if is_vacuous { Verdict::Vacuous } else { Verdict::Clean })
     }
+}
+
+/// The steps that can fail to take effect. A request to a numbered member is always sent.
+fn fallible_steps(script: &Script) -> impl Iterator<Item = &ScriptStep> {
+    script.steps.iter().filter(|step| {
+        !matches!(step.action, Instruction::Request { .. }) || !step.variables.members.is_empty()
+    })
 }

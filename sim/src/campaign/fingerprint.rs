@@ -38,7 +38,7 @@ pub fn fingerprint(report: &Report) -> String {
 pub(super) fn fails_like(report: &Report, goal: &str, original: &Report) -> bool {
     let missed = &report.trace.fulfilment.missed;
     let is_repeated =
-        |first: &Miss| missed.iter().any(|it| it.line == first.line && it.actual == first.actual);
+        |first: &Miss| missed.iter().any(|it| it.id == first.id && it.actual == first.actual);
     let actual = fingerprint(report);
     // A goal that names no reason matches any exit.
     (actual == goal || without_reason(&actual) == goal)

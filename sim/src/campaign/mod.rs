@@ -1,6 +1,8 @@
 //! Runs many scenarios: campaigns over seeds, shrinking, model checking and injected bugs.
 
 #[cfg(not(lessor_sim_no_cli))]
+pub(crate) mod answers;
+#[cfg(not(lessor_sim_no_cli))]
 pub mod bank;
 #[cfg(not(lessor_sim_no_cli))]
 pub mod batch;

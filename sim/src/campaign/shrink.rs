@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use lessor::{Config, HostCommand, LeaseId, MemberId, Request, Ttl};
+use lessor::{HostCommand, LeaseId, MemberId, Request, Ttl};
 
 pub(crate) use self::goal::Goal;
 use super::{deadline, pool};
@@ -19,8 +19,8 @@ use crate::host::Testbed;
 use crate::scenario::operation::{Activity, Disruption, Operation, Workload};
 use crate::scenario::variables::is_member;
 use crate::scenario::{
-    Clocks, Configs, Crash, CrashWhen, DELAYS, Delays, Disks, Ending, Expectation, Fault, Herd,
-    Instruction, NetworkSettings, PartName, Script, Signed, Span, Unsynced, Upkeep,
+    Clocks, Configs, Crash, CrashWhen, DELAYS, Delays, Disks, Ending, Fault, Herd, Instruction,
+    NetworkSettings, PartName, Script, Signed, Span, Unsynced, Upkeep,
 };
 
 mod goal;
@@ -520,7 +520,7 @@ const SECOND: Span = Span(Duration::from_secs(1));
 
 /// Candidates with default settings, or with ordinary lease IDs in place of extreme ones.
 fn settings(scenario: &Script) -> Vec<Script> {
-    let default = Config::default().with_hash_key(scenario.config.all.hash_key);
+    let default = scenario.upkeep.default_config().with_hash_key(scenario.config.all.hash_key);
     let mut simpler = Vec::new();
     let mut change = |change: &dyn Fn(&mut Script)| {
         let mut candidate = scenario.clone();
@@ -636,9 +636,7 @@ fn truncated(scenario: &Script, duration: Duration) -> Script {
     for herd in &mut candidate.herds {
         herd.until = herd.until.map(|until| until.min(duration));
     }
-    candidate.expects.retain(|expect| match expect.what {
-        Expectation::At { at, .. } | Expectation::Expired { to: at, .. } => at <= duration,
-    });
+    candidate.expects.retain(|expect| expect.to.unwrap_or(expect.at) <= duration);
     candidate
 }
 

@@ -15,7 +15,7 @@ use crate::generate::generate_sparse;
 use crate::host::{Fork, Job, Options, Testbed};
 use crate::record::fulfilment::Fulfilment;
 use crate::record::report::Report;
-use crate::scenario::{Expectation, Instruction, Script, ScriptStep};
+use crate::scenario::{Condition, Instruction, Script, ScriptStep};
 
 /// A point in a run, and how many futures from it fail.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -60,17 +60,16 @@ pub(crate) fn measure(
 ) -> Vec<Moment> {
     let goal = fingerprint(first);
     let violation = first.violations.first();
-    let unmet = first.unmet.first();
     let failed_at = first.failed_at();
     let Fulfilment { origin, ref missed, .. } = first.trace.fulfilment;
     // Expiries are counted only at the end.
     let counts_expiries = !missed.is_empty()
-        && scenario.expects.iter().any(|it| matches!(it.what, Expectation::Expired { .. }));
+        && scenario.expects.iter().any(|it| matches!(it.condition, Condition::Expired { .. }));
     let at_the_end = failed_at >= origin + scenario.duration || counts_expiries;
     let until = Some(failed_at + BEHIND).filter(|_| !at_the_end);
     let mut scenario = scenario.drawn();
-    match unmet {
-        Some(unmet) if violation.is_none() => scenario.expect_only(unmet.line),
+    match missed.first() {
+        Some(miss) if violation.is_none() => scenario.expect_only(miss.id),
         Some(_) | None => scenario.expects.clear(),
     }
     let scenario = &scenario;

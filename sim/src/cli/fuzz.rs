@@ -27,6 +27,7 @@ use crate::model::text;
 use crate::record::report::{Report, Verdict};
 use crate::scenario::Script;
 
+mod answers;
 mod failures;
 pub(super) mod files;
 mod page;
@@ -101,8 +102,8 @@ pub(crate) fn run(tool: &Tool, args: &FuzzArgs) -> u8 {
     failures.save_shortest(&tally);
     let code = if interrupt.is_requested() { INTERRUPTED } else { tally.verdict().code() };
     let code = args.html.as_ref().map_or(code, |path| {
-        let sections = page::failures(failures, &tally, path);
-        html.write(code, &page::render(tool, tally.verdict(), &tally, &sections))
+        let sections = page::failures(failures, &tally, path) + &page::statistics(tool, &tally);
+        html.write(code, &page::render(tally.verdict(), &tally, &sections))
     });
     show(failures, &tally, target, code)
 }

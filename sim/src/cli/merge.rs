@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
-use crate::campaign::files::{FileCampaign, SCHEMA as FILES_SCHEMA};
+use crate::campaign::files::{FIRST_SCHEMA, FileCampaign, SCHEMA as FILES_SCHEMA};
 use crate::campaign::seeds::{Ended, MergeError, SCHEMA, Tally, generator};
 use crate::host::HostError;
 
@@ -148,9 +148,11 @@ fn load(file: &Path) -> Result<Results, String> {
     let head: Head = serde_json::from_slice(&text).map_err(not_ours)?;
     match head.schema {
         SCHEMA => serde_json::from_slice(&text).map(Results::Generated).map_err(not_ours),
-        FILES_SCHEMA => serde_json::from_slice(&text).map(Results::Files).map_err(not_ours),
+        FIRST_SCHEMA..=FILES_SCHEMA => {
+            serde_json::from_slice(&text).map(Results::Files).map_err(not_ours)
+        }
         other => Err(format!(
-            "it has schema {other}, but this version merges schema {SCHEMA} or {FILES_SCHEMA}"
+            "it has schema {other}, but this version merges schemas {SCHEMA} to {FILES_SCHEMA}"
         )),
     }
 }

@@ -9,13 +9,12 @@ use clap::Args;
 use serde_json::json;
 
 use crate::campaign::batch::{Batch, Replayed, replay_scripts};
-use crate::campaign::files::{FileTally, StepCount};
 use crate::campaign::fingerprint;
 use crate::campaign::pool::cores;
 use crate::host::Job;
 use crate::judge::Judgements;
 use crate::record::idle_faults::IdleFaults;
-use crate::record::report::{Report, Verdict};
+use crate::record::report::Verdict;
 use crate::scenario::Script;
 
 use super::Tool;
@@ -87,17 +86,24 @@ fn replay(tool: &Tool, args: &RunArgs, paths: &[PathBuf]) -> u8 {
     let done = |position: usize, replayed: &Replayed| {
         interrupt.end(position);
         progress.done();
+        let script = &scenarios[position].1;
+        let path = replayed.path.display();
+        if let Some(note) = script.describe_raised_ttl().filter(|_| !script.may_miss) {
+            progress.print_above(&format!("note: {path}: {note}"));
+        }
         if replayed.verdict() != Verdict::Clean {
             progress.print_above(&failure_message(tool, replayed));
         } else if let Ok(text) = std::fs::read_to_string(&replayed.path)
             && let Some(warning) = IdleFaults::of(&replayed.report).warning(&text)
         {
-            progress.print_above(&format!("warning: {}: {warning}", replayed.path.display()));
-        } else {
-            let (path, script) = &scenarios[position];
-            for StepCount { line, text, .. } in idle_steps(script, &replayed.report) {
-                let path = path.display();
-                progress.print_above(&format!("warning: {path}:{line}: {text} had no effect"));
+            progress.print_above(&format!("warning: {path}: {warning}"));
+        } else if !script.may_miss {
+            // Such a step would make a campaign vacuous, as a slow disk does to which nothing was written.
+            let fulfilment = &replayed.report.trace.fulfilment;
+            for step in script.steps.iter().filter(|step| !fulfilment.had_effect(step)) {
+                let text = step.action_in_words();
+                progress
+                    .print_above(&format!("warning: {path}:{}: {text} had no effect", step.line));
             }
         }
     };
@@ -154,13 +160,6 @@ fn failure_message(tool: &Tool, replayed: &Replayed) -> String {
     let verdict = Heading::of(replayed).word;
     let finding = replayed.findings().next().unwrap_or_default();
     format!("{verdict}: {name}: {finding}\n  reproduce with: {}", command(tool, replayed))
-}
-
-/// The steps that would make a campaign of this one seed vacuous, such as a slow disk to which nothing was written.
-fn idle_steps(script: &Script, report: &Report) -> impl Iterator<Item = StepCount> {
-    let mut tally = FileTally::new(String::new(), script);
-    tally.count(report);
-    tally.steps.into_iter().filter(|step| !script.may_miss && step.effective == 0)
 }
 
 fn command(tool: &Tool, replayed: &Replayed) -> String {

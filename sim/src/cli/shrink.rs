@@ -78,8 +78,10 @@ pub(crate) fn run(tool: &Tool, args: &ShrinkArgs) -> u8 {
     };
     // Keep only the unmet expectation. Otherwise another one that fails for lack of steps would count as the same
     // failure.
-    if let (None, Some(unmet)) = (first.report.violations.first(), first.report.unmet.first()) {
-        scenario.expect_only(unmet.line);
+    if let (None, Some(miss)) =
+        (first.report.violations.first(), first.report.trace.fulfilment.missed.first())
+    {
+        scenario.expect_only(miss.id);
     }
     progress.say(&format!("violates {goal}, {size}"));
     let time = args.time.saturating_sub(first.wall);

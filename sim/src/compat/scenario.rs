@@ -8,18 +8,20 @@ use lessor::{MemberId, Request};
 
 use crate::generate::{for_cluster, for_standalone};
 use crate::scenario::deployment::{Keys, Settings};
-use crate::scenario::operation::{Fields, Operation};
-use crate::scenario::variables::Variables;
+use crate::scenario::operation::{Activity, Fields, Operation, Workload};
+use crate::scenario::recipe::Op;
+use crate::scenario::variables::{Field, Variables};
 use crate::scenario::{
-    AnswerKind, Clocks, Configs, Delays, Disks, Ending, Expect, Fault, Herd, Injection,
-    Instruction, NetworkSettings, Origin, PartName, ScenarioError, Script, ScriptExpect,
-    ScriptStep, Span, Upkeep,
+    AnswerKind, AtMoment, Clocks, Condition, Configs, Delays, Disks, Ending, Expect, Expectation,
+    Fault, Herd, Injection, Instruction, NetworkSettings, Origin, PartName, ScenarioError, Script,
+    ScriptExpect, ScriptStep, Span, Upkeep,
 };
 
 /// The input of a simulated run: settings, requests, faults and expectations.
 ///
 /// It holds all of schemas 1 to 5. A file that has roles, ranges or `times_from` loads as a [`Script`]. A custom checker
 /// or fault sees such a file with the times that it states, and with a number above `members` for each role or name.
+/// It does not see the expectations that schema 7 adds.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Scenario {
     /// The file name without its extension.
@@ -128,11 +130,18 @@ impl Scenario {
     fn exactly(path: &Path, script: &Script) -> Result<Self, ScenarioError> {
         let steps =
             script.steps.iter().filter(|it| !it.variables.is_empty() || it.downtime.is_some());
-        let expects = script.expects.iter().filter(|it| !it.variables.is_empty() || it.is_other);
-        let of_file = (script.times_from != Origin::Start || !script.core.is_empty()).then_some(1);
+        let expects = script.expects.iter().filter(|it| {
+            !it.variables.is_empty()
+                || it.condition == Condition::OtherPrimary
+                || it.to_released().is_none()
+        });
+        let of_file = (script.times_from != Origin::Start
+            || !script.core.is_empty()
+            || !script.ttl_spreads.is_empty())
+        .then_some(1);
         let lines = steps.map(|it| it.line).chain(expects.map(|it| it.line));
         let Some(line) = lines.min().or(of_file) else { return Ok(script.into()) };
-        let message = "a `Scenario` has no fields for what schema 6 adds, such as roles, ranges and `times_from`; load \
+        let message = "a `Scenario` has no fields for what schemas 6 and 7 add, such as roles, ranges and `lock`; load \
                        the file with `Script::from_file`, and run it with `Testbed::replay_script`";
         Err(ScenarioError::Invalid { path: path.to_owned(), line, message: message.to_owned() })
     }
@@ -217,15 +226,51 @@ impl From<&ScriptStep> for Step {
     }
 }
 
-impl From<&Expect> for ScriptExpect {
-    fn from(Expect { line, what }: &Expect) -> Self {
-        Self { line: *line, what: what.clone(), variables: Variables::default(), is_other: false }
+impl ScriptExpect {
+    fn from_released((position, Expect { line, what }): (usize, &Expect)) -> Self {
+        let (at, to, member, condition) = match what.clone() {
+            Expectation::Expired { from, to, every, at_least, at_most } => {
+                (from, Some(to), None, Condition::Expired { every, at_least, at_most })
+            }
+            Expectation::At { at, mut member, what } => {
+                let condition = match what {
+                    AtMoment::Present(id, present) => Condition::Present(id, present),
+                    AtMoment::Items(id, items) => Condition::Items(id, items),
+                    AtMoment::Holder(item, holder) => Condition::Holder(item, holder),
+                    AtMoment::Leases(count) => Condition::Leases(count),
+                    AtMoment::Remaining { lease, at_least, at_most } => {
+                        Condition::Remaining { lease, at_least, at_most }
+                    }
+                    AtMoment::Primary(primary) => {
+                        member = primary;
+                        Condition::Primary
+                    }
+                };
+                (at, None, member, condition)
+            }
+        };
+        Self { position, line: *line, at, to, member, condition, variables: Variables::default() }
     }
-}
 
-impl From<&ScriptExpect> for Expect {
-    fn from(ScriptExpect { line, what, .. }: &ScriptExpect) -> Self {
-        Self { line: *line, what: what.clone() }
+    /// Returns `None` for what schema 7 adds.
+    fn to_released(&self) -> Option<Expect> {
+        let Self { line, at, to, mut member, .. } = *self;
+        let what = match self.condition.clone() {
+            Condition::Present(id, present) => AtMoment::Present(id, present),
+            Condition::Items(id, items) => AtMoment::Items(id, items),
+            Condition::Holder(item, holder) => AtMoment::Holder(item, holder),
+            Condition::Leases(count) => AtMoment::Leases(count),
+            Condition::Remaining { lease, at_least, at_most } => {
+                AtMoment::Remaining { lease, at_least, at_most }
+            }
+            Condition::Primary | Condition::OtherPrimary => AtMoment::Primary(member.take()),
+            Condition::Lock(..) | Condition::Lapsed(_) => return None,
+            Condition::Expired { every, at_least, at_most } => {
+                let what = Expectation::Expired { from: at, to: to?, every, at_least, at_most };
+                return Some(Expect { line, what });
+            }
+        };
+        to.is_none().then_some(Expect { line, what: Expectation::At { at, member, what } })
     }
 }
 
@@ -239,7 +284,6 @@ macro_rules! convert {
         Self {
             $($same: $from.$same.to_owned(),)*
             steps: $from.steps.iter().map(Into::into).collect(),
-            expects: $from.expects.iter().map(Into::into).collect(),
             $($own,)*
         }
     };
@@ -249,7 +293,8 @@ macro_rules! convert {
 #[doc(hidden)]
 impl From<&Script> for Scenario {
     fn from(script: &Script) -> Self {
-        let mut scenario = convert!(script);
+        let expects = script.expects.iter().filter_map(ScriptExpect::to_released).collect();
+        let mut scenario = convert!(script, expects);
         let keys = script.deployment.keys(script);
         if !script.has_implied_settings() {
             let keys = toml::Table::try_from(keys).expect("it is a struct");
@@ -267,7 +312,14 @@ impl From<&Scenario> for Script {
         let times_from = Origin::Start;
         let core = Variables::default();
         let is_log_required = false;
-        let mut script = convert!(scenario, deployment, times_from, core, is_log_required);
+        let ttl_spreads = [].into();
+        let expects =
+            scenario.expects.iter().enumerate().map(ScriptExpect::from_released).collect();
+        let mut script =
+            convert!(scenario, deployment, times_from, core, is_log_required, ttl_spreads, expects);
+        for (position, step) in script.steps.iter_mut().enumerate() {
+            step.position = Some(position);
+        }
         script.take_settings_from_steps();
         script
     }
@@ -279,6 +331,19 @@ pub(crate) const TUNE: &str = "tune";
 impl Script {
     pub(super) fn has_implied_settings(&self) -> bool {
         self.deployment.keys(self) == Settings::of_seed(self.seed).keys(self)
+    }
+
+    /// Before schema 7, only `open` used the `ttl` of a `recipe`.
+    pub(crate) fn drop_ignored_ttls(&mut self) {
+        for step in &mut self.steps {
+            if let Instruction::Operation(operation) = &mut step.action
+                && let Activity::Client(Workload::Recipe(recipe)) = &mut operation.what
+                && recipe.op != Op::Open
+            {
+                recipe.ttl = None;
+                step.variables.spreads.remove(&Field::Ttl);
+            }
+        }
     }
 
     /// Moves the settings of `tune` steps into `deployment`. An invalid step stays, so that a testbed rejects it. In a

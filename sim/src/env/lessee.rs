@@ -114,6 +114,10 @@ impl Lessee {
         self.until.is_some_and(|until| until <= now)
     }
 
+    pub(crate) fn renews(&self) -> bool {
+        self.keep_alive || self.renew_every.is_some()
+    }
+
     /// Whether the next request is a guard's first renew.
     #[must_use]
     pub fn wants_guard(&self) -> bool {

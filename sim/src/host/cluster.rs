@@ -320,7 +320,7 @@ impl Cluster {
                         _ = cancelled => return,
                     };
                     clock.unobserved(async { check_guard(&guard, &clock, true) }).await;
-                    shared.update(|world| world.guard_lost(client, call, &why));
+                    shared.update(|world| world.guard_lost(client, call, &why, guard.deadline()));
                 }
                 Some(Err(error)) => {
                     shared.update(|world| world.handle_response(call, Some(Err(error))));

@@ -1,14 +1,14 @@
 //! What became of the steps and expectations of a scenario file in one run.
 
 use std::cmp::Ordering;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use lessor::LeaseId;
 
 use super::report::Unmet;
 use crate::model::text::moment;
-use crate::scenario::AnswerKind;
+use crate::scenario::{AnswerKind, ExpectId, ScriptStep};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Fulfilment {
@@ -16,15 +16,31 @@ pub(crate) struct Fulfilment {
     pub(crate) origin: Duration,
     /// The positions of the steps that took effect.
     pub(crate) effective: BTreeSet<usize>,
-    /// The lines of the expectations that were checked and met.
-    pub(crate) met: BTreeSet<usize>,
+    /// The expectations that were met, each with a caveat if its lease or lock never existed.
+    pub(crate) met: BTreeMap<ExpectId, Option<String>>,
     /// The failed expectations, the earliest first.
     pub(crate) missed: Vec<Miss>,
+    pub(crate) delays: BTreeMap<ExpectId, Delay>,
+}
+
+impl Fulfilment {
+    pub(crate) fn had_effect(&self, step: &ScriptStep) -> bool {
+        step.position.is_some_and(|position| self.effective.contains(&position))
+    }
+}
+
+/// How long after the preceding fault a condition became true, whether in time or not.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Delay {
+    /// The position of the fault's step.
+    pub(crate) step: usize,
+    pub(crate) time: Duration,
 }
 
 /// A failed expectation.
 #[derive(Clone, Debug)]
 pub(crate) struct Miss {
+    pub(crate) id: ExpectId,
     /// The line in the file, or 0 in a scenario that was built in code.
     pub(crate) line: usize,
     pub(crate) at: Duration,
@@ -34,6 +50,22 @@ pub(crate) struct Miss {
     /// A clause that says what was the case.
     pub(crate) found: String,
     pub(crate) actual: Actual,
+    pub(crate) service: Service,
+}
+
+/// How well the cluster works. A dead one misses most expectations, so shrinking must not make this worse.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Service {
+    /// Whether a primary reaches a quorum now.
+    pub(crate) has_primary: bool,
+    /// Whether a quorum has always had a leader, or been able to elect one.
+    pub(crate) has_kept_quorum: bool,
+}
+
+impl Service {
+    pub(crate) fn is_as_good_as(self, other: Self) -> bool {
+        self.has_primary >= other.has_primary && self.has_kept_quorum >= other.has_kept_quorum
+    }
 }
 
 /// How an expectation has failed, without the IDs, times and counts that shrinking changes.

@@ -1,12 +1,13 @@
 //! Converts a parsed file to a scenario, and validates what the file's types cannot express.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
 
 use lessor::{
-    HostCommand, Item, Lease, LeaseId, LeaseOrder, LeaseRecord, MemberId, Request, RequestId, Ttl,
+    Config, HostCommand, Item, Lease, LeaseId, LeaseOrder, LeaseRecord, MemberId, Request,
+    RequestId, Ttl,
 };
 use serde::Deserialize as _;
 use toml::Spanned;
@@ -21,8 +22,8 @@ use super::settings::Delays;
 use super::span::Span;
 use super::variables::{Variables, is_member};
 use super::{
-    AnswerKind, Fault, Instruction, PartName, SCHEMA, ScenarioError, Script, ScriptExpect,
-    ScriptStep, notation, step,
+    AnswerKind, Fault, Instruction, PartName, SCHEMA, ScenarioError, Script, ScriptStep, notation,
+    step,
 };
 
 use self::surroundings::{delays, disks, network};
@@ -55,6 +56,8 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<Script, ScenarioError> {
         file.ending.as_ref().and_then(|it| it.core.first()).map_or(0, |it| line(it.span().start));
     let checker = Checker::new(&file).map_err(diagnostic)?;
     let log = checker.log(file.log).map_err(diagnostic)?;
+    let upkeep = checker.upkeep(&log).map_err(diagnostic)?;
+    let defaults = if found < 7 { Config::default() } else { upkeep.default_config() };
     let mut scenario = Script {
         name: path.file_stem().unwrap_or_default().to_string_lossy().into_owned(),
         story: story(text),
@@ -69,9 +72,9 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<Script, ScenarioError> {
         store: file.store,
         host: file.host,
         deployment: Settings::new(file.seed, file.deployment.clone()),
-        config: checker.configs(&file.config, &file.member).map_err(diagnostic)?,
+        config: checker.configs(defaults, &file.config, &file.member).map_err(diagnostic)?,
         log: delays(&log),
-        upkeep: checker.upkeep(&log).map_err(diagnostic)?,
+        upkeep,
         log_name: log.name.unwrap_or(PartName::MODELLED),
         is_log_required: log.required,
         disks: disks(&file.disk),
@@ -85,6 +88,7 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<Script, ScenarioError> {
         core: extracted.core,
         steps: Vec::new(),
         herds: Vec::new(),
+        ttl_spreads: BTreeMap::new(),
         expects: Vec::new(),
     };
     // serde also takes an array for a table, which has no variables.
@@ -117,22 +121,17 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<Script, ScenarioError> {
     scenario.take_settings_from_steps();
     changes_of_the_group(&scenario).map_err(|(line, message)| invalid(line, message))?;
     scenario.herds = checker.herds(file.herd, &scenario.steps).map_err(diagnostic)?;
+    let spreads = scenario.herds.iter().map(|herd| herd.first_lease).zip(extracted.herds);
+    scenario.ttl_spreads = spreads.filter(|(_, spread)| !spread.is_zero()).collect();
     let mut of_expects = extracted.expects.into_iter();
     for expect in &file.expect {
-        let (variables, is_other) = of_expects.next().unwrap_or_default();
-        let what = checker.expectation(expect).map_err(diagnostic)?;
-        expect
-            .get_ref()
-            .at
-            .iter()
-            .try_for_each(|at| checker.latest(at, &variables))
-            .map_err(diagnostic)?;
-        scenario.expects.push(ScriptExpect {
-            line: line(expect.span().start),
-            what,
-            variables,
-            is_other,
-        });
+        let line = line(expect.span().start);
+        let expect =
+            checker.expectation(&scenario, line, expect, of_expects.next().unwrap_or_default());
+        scenario.expects.push(expect.map_err(diagnostic)?);
+    }
+    if found < 7 {
+        scenario.drop_ignored_ttls();
     }
     notation::check_names(&scenario, ending_line)
         .map_err(|(line, message)| invalid(line, message))?;
@@ -337,7 +336,11 @@ impl Checker {
     }
 
     /// Checks the upper end of a range in `at`.
-    fn latest(&self, at: &Spanned<Span>, variables: &Variables) -> Result<(), Diagnostic> {
+    pub(super) fn latest(
+        &self,
+        at: &Spanned<Span>,
+        variables: &Variables,
+    ) -> Result<(), Diagnostic> {
         let latest = Span(at.get_ref().0 + variables.at_spread);
         self.moment("at", &Spanned::new(at.span(), latest)).map(drop)
     }

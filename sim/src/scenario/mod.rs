@@ -14,6 +14,7 @@ pub(crate) mod behaviour;
 mod capability;
 mod check;
 pub(crate) mod client_fault;
+mod condition;
 pub(crate) mod deployment;
 mod error;
 mod expect;
@@ -38,13 +39,14 @@ mod write;
 pub(crate) use self::capability::{Need, RAFT_ELECTION_TIMEOUT};
 pub use self::check::DELAYS;
 pub(crate) use self::check::MOST_MEMBERS;
+pub(crate) use self::condition::{Condition, ExpectId, LockHolders, ScriptExpect};
 pub use self::error::ScenarioError;
 pub(crate) use self::fault::unknown_member;
 pub use self::fault::{Crash, CrashWhen, Fault, FaultKind, Then};
 pub(crate) use self::injection::Injection;
 pub use self::part::PartName;
 pub use self::script::Script;
-pub(crate) use self::script::{Instruction, Origin, ScriptExpect, ScriptStep};
+pub(crate) use self::script::{Instruction, Origin, ScriptStep};
 pub use self::settings::{
     Clocks, Configs, Delays, Disks, Ending, Loss, MemberClock, NetworkSettings, Unsynced, Upkeep,
 };
@@ -162,19 +164,6 @@ pub enum AtMoment {
     Leases(usize),
 }
 
-impl Expectation {
-    /// The lease that the expectation concerns, if any.
-    pub(crate) fn lease(&self) -> Option<LeaseId> {
-        let Self::At { what, .. } = self else { return None };
-        match what {
-            AtMoment::Present(id, _) | AtMoment::Items(id, _) => Some(*id),
-            AtMoment::Remaining { lease, .. } => Some(*lease),
-            AtMoment::Holder(_, holder) => *holder,
-            AtMoment::Primary(_) | AtMoment::Leases(_) => None,
-        }
-    }
-}
-
 /// Parses a duration such as `1.5s` or `1m30s`: numbers, each followed by `ms`, `s`, `m`, `h` or `d`.
 #[must_use]
 pub fn span(text: &str) -> Option<Duration> {
@@ -280,4 +269,4 @@ impl AnswerKind {
 }
 
 /// The version of the format that this simulator writes. It reads all earlier ones too.
-pub const SCHEMA: u64 = 6;
+pub const SCHEMA: u64 = 7;

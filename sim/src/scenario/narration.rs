@@ -1,8 +1,13 @@
 //! A scenario's settings and operations, as sentences for its trace.
 
+use std::collections::BTreeSet;
+
+use lessor::{Request, Ttl};
+
 use super::operation::{Activity, Disruption, Operation, Procedure, Rebuild, Workload};
+use super::recipe::DEFAULT_TTL;
 use super::trigger::{RoleFilter, TriggerSpec};
-use super::{Need, PartName, Script, Span, write};
+use super::{Instruction, Need, PartName, Script, Span, write};
 
 impl Script {
     /// Returns the first line of the trace. Only the run shows whether a custom host uses the log and the store.
@@ -43,6 +48,35 @@ impl Script {
             Vec::from_iter(deployment.knobs.iter().map(|(name, it)| format!("{name} {it}")));
         lines.extend((!knobs.is_empty()).then(|| format!("knobs: {}", knobs.join(", "))));
         lines
+    }
+
+    /// Says so if the `min_ttl` that follows from the election timeout raises a TTL of the scenario.
+    pub(crate) fn describe_raised_ttl(&self) -> Option<String> {
+        let timeout = Span(self.upkeep.election_timeout?);
+        let min_ttl = self.upkeep.default_config().min_ttl;
+        let mut ttls = Vec::from_iter(self.herds.iter().map(|herd| herd.ttl));
+        let mut clients = BTreeSet::new();
+        for action in self.steps.iter().map(|step| &step.action) {
+            if let Instruction::Request {
+                request: Request::Grant { ttl, .. } | Request::GrantOnce { ttl, .. },
+                ..
+            } = action
+            {
+                ttls.push(*ttl);
+            } else if let Some(recipe) = action.recipe() {
+                let default = clients.insert(recipe.client()).then_some(DEFAULT_TTL);
+                ttls.extend(recipe.ttl.map(|ttl| ttl.0).or(default).map(Ttl::from));
+            }
+        }
+        let least = ttls
+            .into_iter()
+            .min()
+            .filter(|it| *it < min_ttl && self.config.all.min_ttl == min_ttl)?;
+        Some(format!(
+            "a TTL of {} is raised to {}, the `min_ttl` for an election timeout of {timeout}, as in etcd",
+            Span(least.as_duration()),
+            Span(min_ttl.as_duration())
+        ))
     }
 
     /// Returns the lines that follow the [summary](Self::summary), one for each trigger.

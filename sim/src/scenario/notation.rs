@@ -8,13 +8,16 @@ use std::convert::Infallible;
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use lessor::MemberId;
+use lessor::{MemberId, Ttl};
+use strum::VariantArray as _;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::check::{Diagnostic, diagnostic};
-use super::variables::{MAX_PLACEHOLDERS, Selector, Variables, placeholder, placeholder_position};
-use super::{Expectation, PartName, Script, ScriptStep, Span, span};
+use super::variables::{
+    Field, MAX_PLACEHOLDERS, Selector, Variables, placeholder, placeholder_position,
+};
+use super::{PartName, Script, ScriptStep, Span, span};
 
 type Value<'i> = Spanned<DeValue<'i>>;
 
@@ -25,6 +28,8 @@ pub(super) struct Extracted {
     pub(super) steps: Vec<(Variables, Option<Span>)>,
     /// Each expectation's variables, and whether it expects another primary than the one that it names.
     pub(super) expects: Vec<(Variables, bool)>,
+    /// The width of the range in each herd's `ttl`.
+    pub(super) herds: Vec<Duration>,
     pub(super) core: Variables,
 }
 
@@ -36,6 +41,9 @@ pub(super) fn extract(document: &mut DeTable<'_>) -> Result<Extracted, Diagnosti
     }
     for expect in tables(document, "expect") {
         extracted.expects.push(of_expectation(expect)?);
+    }
+    for herd in tables(document, "herd") {
+        extracted.herds.push(take_range(herd, "ttl")?);
     }
     for ending in tables(document, "ending") {
         take_members(&mut extracted.core, fields(ending, &["core"]))?;
@@ -58,7 +66,11 @@ fn of_step(step: &mut DeTable<'_>) -> Result<(Variables, Option<Span>), Diagnost
         if name == "join" {
             refuse_role(action, name, "member")?;
         }
-        variables.for_spread = take_range(action, "for")?;
+        // The other fields of a user's fault mean what the user says.
+        for field in Field::VARIANTS.iter().filter(|it| **it == Field::For || name != "inject") {
+            let spread = take_range(action, field.into())?;
+            variables.spreads.extend((!spread.is_zero()).then_some((*field, spread)));
+        }
         if ["crash", "kill", "stop"].contains(&name)
             && let Some(value) = action.remove("for")
         {
@@ -71,7 +83,7 @@ fn of_step(step: &mut DeTable<'_>) -> Result<(Variables, Option<Span>), Diagnost
     }
     if let Some(mut names) = names {
         variables.names = elements(&mut names).iter().map(name_of).collect::<Result<_, _>>()?;
-        let roles = variables.members.iter().filter(|it| matches!(it, Selector::Role(_))).count();
+        let roles = variables.members.iter().filter(|it| matches!(it, Selector::Role(..))).count();
         if variables.names.len() != roles {
             let message = format!(
                 "`as` needs one name for each role in its step (\"leader\", \"primary\", \"follower\" or \"any\"); \
@@ -140,6 +152,12 @@ fn take_range(table: &mut DeTable<'_>, key: &str) -> Result<Duration, Diagnostic
         );
         return Err(diagnostic(value.span(), message));
     };
+    if key == "ttl" && to > Ttl::MAX.as_duration() {
+        return Err(diagnostic(
+            value.span(),
+            format!("`ttl` is {text:?}, but must end at {} or below", Ttl::MAX),
+        ));
+    }
     *value.get_mut() = DeValue::String(Span(from).to_string().into());
     Ok(to - from)
 }
@@ -151,7 +169,7 @@ fn take_members(variables: &mut Variables, group: Vec<&mut Value<'_>>) -> Result
         if let Some(number) = number_of(value).filter(|it| placeholder_position(*it).is_some()) {
             return Err(diagnostic(value.span(), format!("there is no member {number}")));
         }
-        let Some(selector) = value.get_ref().as_str().map(Selector::of) else { continue };
+        let Some(selector) = selector_of(value)? else { continue };
         let known = &mut variables.members;
         let is_same =
             |at: &usize| known[*at] == selector && !(selector.is_ambiguous() && taken.contains(at));
@@ -168,6 +186,24 @@ fn take_members(variables: &mut Variables, group: Vec<&mut Value<'_>>) -> Result
     Ok(())
 }
 
+/// Reads a role, a name, or `{ role = ROLE, not = NAMES }`. Returns `None` for any other type of value.
+fn selector_of(value: &Value<'_>) -> Result<Option<Selector>, Diagnostic> {
+    let word = |value: &Value<'_>| value.get_ref().as_str().map(Selector::of);
+    let Some(table) = value.get_ref().as_table() else { return Ok(word(value)) };
+    let names = table
+        .get("not")
+        .cloned()
+        .and_then(|mut names| elements(&mut names).iter().map(|it| name_of(it).ok()).collect());
+    if let (2, Some(Selector::Role(role, _)), Some(names)) =
+        (table.len(), table.get("role").and_then(word), names)
+    {
+        return Ok(Some(Selector::Role(role, names)));
+    }
+    let message = "to exclude members, give a role and the names from `as` of earlier steps, such as \
+                   { role = \"follower\", not = [\"first\"] }";
+    Err(diagnostic(value.span(), message))
+}
+
 /// A parsed number borrows its text.
 static PLACEHOLDERS: LazyLock<[String; MAX_PLACEHOLDERS]> =
     LazyLock::new(|| std::array::from_fn(|position| placeholder(position).to_string()));
@@ -175,12 +211,11 @@ static PLACEHOLDERS: LazyLock<[String; MAX_PLACEHOLDERS]> =
 /// Checks that each name is given once, and on every seed before its use. An error has the line.
 pub(super) fn check_names(scenario: &Script, ending_line: usize) -> Result<(), (usize, String)> {
     let check_use = |given: &BTreeMap<&String, &ScriptStep>, line, at, variables: &Variables| {
-        for selector in &variables.members {
-            let Selector::Name(name) = selector else { continue };
+        for name in variables.members.iter().flat_map(Selector::names) {
             let message = match given.get(name) {
                 Some(step) if step.at + step.variables.at_spread <= at => continue,
                 Some(step) => format!(
-                    "{selector} is used at {}, but line {} may name it as late as {}; use it later",
+                    "{name:?} is used at {}, but line {} may name it as late as {}; use it later",
                     Span(at),
                     step.line,
                     Span(step.at + step.variables.at_spread)
@@ -207,9 +242,7 @@ pub(super) fn check_names(scenario: &Script, ending_line: usize) -> Result<(), (
         }
     }
     for expect in &scenario.expects {
-        if let Expectation::At { at, .. } = expect.what {
-            check_use(&given, expect.line, at, &expect.variables)?;
-        }
+        check_use(&given, expect.line, expect.at, &expect.variables)?;
     }
     scenario.ending.iter().try_for_each(|it| check_use(&given, ending_line, it.at, &scenario.core))
 }
@@ -225,9 +258,10 @@ pub(super) fn insert(step: &ScriptStep, mut text: String) -> String {
     let mut edits = Vec::new();
     let mut document = DeTable::parse(&text).expect("an action is valid TOML").into_inner();
     for (name, action) in actions(&mut document) {
-        if let Some((value, span)) = action.get("for").zip(step.clone().span_mut()) {
-            edits.push((value.span(), range(span.0, step.variables.for_spread)));
-        }
+        edits.extend(step.variables.spreads.iter().filter_map(|(field, spread)| {
+            let value = action.get(<&str>::from(field))?;
+            Some((value.span(), range(span::parse(value.get_ref().as_str()?)?, *spread)))
+        }));
         let Ok(()) = visit_members::<Infallible>(name, action, &mut |group| {
             let selector = |value: &Value<'_>| step.variables.selector(number_of(value)?);
             edits

@@ -9,6 +9,8 @@ use super::{Script, Span};
 
 /// The names of the built-in clients.
 pub(crate) const CLIENTS: [&str; 3] = ["app-1", "app-2", "app-3"];
+/// The TTL of a built-in client's session, until an operation gives another.
+pub(crate) const DEFAULT_TTL: Duration = Duration::from_secs(10);
 
 /// One operation of a built-in client. Each default is the simplest case, so the shrinker can drop any parameter.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
@@ -23,7 +25,7 @@ pub(crate) struct Recipe {
     pub(crate) name_bytes: Option<u16>,
     /// Pads or truncates a candidate's value.
     pub(crate) value_bytes: Option<u16>,
-    /// The TTL of the session that `open` opens, and of the process's later ones.
+    /// The TTL of the session that the operation opens, if any, and of the process's later ones.
     pub(crate) ttl: Option<Span>,
     /// Cancels the call after this time.
     pub(crate) cancel: Option<Span>,

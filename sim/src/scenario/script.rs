@@ -1,17 +1,19 @@
 //! The simulator's internal representation of a scenario.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-use lessor::{MemberId, Request};
+use lessor::{LeaseId, MemberId, Request};
 
 use super::deployment::Settings;
 use super::operation::{Activity, Disruption, Operation, Workload};
+use super::recipe::Recipe;
 use super::variables::{Variables, placeholder_position};
 use super::{
-    AnswerKind, Clocks, Configs, DELAYS, Delays, Disks, Ending, Expectation, Fault, FaultKind,
-    Herd, Injection, NetworkSettings, PartName, ScenarioError, Span, Upkeep, check, error, read,
-    write,
+    AnswerKind, Clocks, Configs, DELAYS, Delays, Disks, Ending, ExpectId, Fault, FaultKind, Herd,
+    Injection, NetworkSettings, PartName, ScenarioError, ScriptExpect, Span, Upkeep, check, error,
+    read, write,
 };
 
 /// Any scenario that a file can hold. Unlike a [`Scenario`](super::Scenario), it has no public fields, and so can also
@@ -21,7 +23,7 @@ use super::{
 /// use lessor_sim::{host::Testbed, record::report::Verdict, scenario::Script};
 ///
 /// let text = r#"
-///     schema = 6
+///     schema = 7
 ///     duration = "9s"
 ///     step = [{ at = "1s..2s", crash = { member = "leader", for = "1s" } }]
 /// "#;
@@ -59,6 +61,8 @@ pub struct Script {
     pub(crate) core: Variables,
     pub(crate) steps: Vec<ScriptStep>,
     pub(crate) herds: Vec<Herd>,
+    /// The width of each range in a herd's `ttl`, by the herd's first lease. The herd holds the lower end.
+    pub(crate) ttl_spreads: BTreeMap<LeaseId, Duration>,
     pub(crate) expects: Vec<ScriptExpect>,
 }
 
@@ -69,16 +73,6 @@ pub(crate) enum Origin {
     #[default]
     Start,
     FirstPrimary,
-}
-
-/// An expectation. Equality ignores the line.
-#[derive(Clone, Debug)]
-pub(crate) struct ScriptExpect {
-    pub(crate) line: usize,
-    pub(crate) what: Expectation,
-    pub(crate) variables: Variables,
-    /// Whether there must be a primary, and another than the one in `what`.
-    pub(crate) is_other: bool,
 }
 
 /// An instruction and its time. Equality ignores the position and the line.
@@ -115,10 +109,10 @@ pub(crate) enum Instruction {
 }
 
 impl Script {
-    /// Drops all expectations except the one on this line.
-    pub(crate) fn expect_only(&mut self, line: usize) {
-        self.expects.retain(|expect| expect.line == line);
-        for step in self.steps.iter_mut().filter(|step| step.line != line) {
+    /// Drops all expectations except this one.
+    pub(crate) fn expect_only(&mut self, id: ExpectId) {
+        self.expects.retain(|expect| expect.id() == id);
+        for step in self.steps.iter_mut().filter(|step| step.answer_id() != Some(id)) {
             if let Instruction::Request { expected: answer, .. } = &mut step.action {
                 *answer = None;
             }
@@ -265,15 +259,10 @@ impl ScriptStep {
         Self { position: None, at, line, action, variables: Variables::default(), downtime: None }
     }
 
-    /// The value of the action's `for`.
-    pub(super) fn span_mut(&mut self) -> Option<&mut Span> {
-        match &mut self.action {
-            Instruction::Request { .. } => None,
-            Instruction::Fault(Fault::Pause { span, .. }) => Some(span),
-            Instruction::Fault(fault) => fault.span_mut().unwrap_or(&mut self.downtime).as_mut(),
-            Instruction::Operation(Operation { span, .. })
-            | Instruction::Inject(Injection { span, .. }) => span.as_mut(),
-        }
+    /// Identifies the step's `answer`, if it has one.
+    pub(crate) fn answer_id(&self) -> Option<ExpectId> {
+        let has_answer = matches!(self.action, Instruction::Request { expected: Some(_), .. });
+        self.position.filter(|_| has_answer).map(ExpectId::Answer)
     }
 
     /// Whether the step adds a member. Such a step affects the run from its start, because that member is then not an
@@ -301,20 +290,6 @@ impl PartialEq for ScriptStep {
         let Self { position: _, at, line: _, action, variables, downtime } = self;
         (at, action, variables, downtime)
             == (&other.at, &other.action, &other.variables, &other.downtime)
-    }
-}
-
-impl ScriptExpect {
-    /// The expectation's fields, as an inline table.
-    pub(crate) fn in_words(&self) -> String {
-        write::expectation(self).inline()
-    }
-}
-
-impl PartialEq for ScriptExpect {
-    fn eq(&self, other: &Self) -> bool {
-        let Self { line: _, what, variables, is_other } = self;
-        (what, variables, is_other) == (&other.what, &other.variables, &other.is_other)
     }
 }
 
@@ -348,6 +323,10 @@ impl Instruction {
 
     pub(crate) fn workload(&self) -> Option<&Workload> {
         if let Activity::Client(workload) = &self.operation()?.what { Some(workload) } else { None }
+    }
+
+    pub(crate) fn recipe(&self) -> Option<&Recipe> {
+        if let Workload::Recipe(recipe) = self.workload()? { Some(recipe) } else { None }
     }
 
     pub(crate) fn is_host_command(&self) -> bool {
@@ -389,6 +368,15 @@ impl Instruction {
             Self::Operation(operation) => matches!(operation.what, Activity::Fault(_)),
             Self::Fault(_) | Self::Inject(_) => true,
         }
+    }
+
+    /// Whether the instruction is a fault, and not one that only repairs or prepares another.
+    pub(crate) fn is_harmful(&self) -> bool {
+        self.is_fault()
+            && !matches!(
+                self.fault(),
+                Some(Fault::Restart { .. } | Fault::Heal { .. } | Fault::CopyDisk { .. })
+            )
     }
 
     /// Maps the members that the instruction names into a cluster of this size.

@@ -60,6 +60,17 @@ pub struct Upkeep {
     pub compact_every: Option<u64>,
 }
 
+impl Upkeep {
+    /// The settings of a file without a `[config]`, which are those of `lessor-server` with this election timeout.
+    pub(crate) fn default_config(self) -> Config {
+        let config = Config::default();
+        match self.election_timeout {
+            Some(timeout) => config.with_election_timeout(timeout),
+            None => config,
+        }
+    }
+}
+
 /// The disks of all members.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Disks {

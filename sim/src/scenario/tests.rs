@@ -106,14 +106,14 @@ fn every_feature_round_trips() {
 
 #[test]
 fn write_omits_defaults() {
-    let text = "# Told\n#\n# in lines.\nschema = 6\nduration = \"1.5s\"\n\n\
+    let text = "# Told\n#\n# in lines.\nschema = 7\nduration = \"1.5s\"\n\n\
         [deployment]\ncustom_storage = true\n\n\
         [[step]]\nat = \"250ms\"\ngrant = { lease = 7, ttl = \"2h\" }\n\n\
         [[step]]\nat = \"1s\"\ncrash = { member = 1 }\n\n\
         [[expect]]\nat = \"1s\"\nprimary = \"none\"\n";
     assert_eq!(scenario(text).to_toml(), text);
     let defaults = text
-        .replace("schema = 6\n", "schema = 6\nseed = 0\nmembers = 1\n")
+        .replace("schema = 7\n", "schema = 7\nseed = 0\nmembers = 1\n")
         .replace(
             "\n\n[[expect]]",
             "\n\n[log]\ncommit_delay = \"2ms\"\n[config]\nqueue = 4096\n[[expect]]",
@@ -348,7 +348,7 @@ fn invalid_expectations() {
     let cases = [
         (
             "at = \"1s\"",
-            "x.toml:4: an expectation must say what it is about; allowed: lease, item, primary, leases, or from with to and every",
+            "x.toml:4: an expectation must say what it is about; allowed: lease, item, primary, leases, lock, lapsed, or every to count expiries",
         ),
         (
             "at = \"1s\"\nprimary = 1\nleases = 3",
@@ -358,10 +358,13 @@ fn invalid_expectations() {
             "at = \"1s\"\nlease = 7",
             "x.toml:4: `lease` needs `present`, `items`, `remaining_at_least` or `remaining_at_most`",
         ),
-        ("lease = 7\npresent = true", "x.toml:4: `lease` needs `at`, the time of the check"),
+        (
+            "lease = 7\npresent = true",
+            "x.toml:4: `lease` needs `at`, the time of the check, or else `from` and `to`",
+        ),
         (
             "at = \"1s\"\nprimary = 1\nholder = 7",
-            "x.toml:7: `holder` cannot be used with `primary`; allowed: at",
+            "x.toml:7: `holder` cannot be used with `primary`; allowed: at, from, to",
         ),
         (
             "at = \"1s\"\nprimary = 4",
@@ -384,10 +387,10 @@ fn invalid_expectations() {
             "from = \"2s\"\nto = \"2s\"\nevery = \"1s\"\nexpired_at_most = 1",
             "x.toml:6: `to` is 2s, but must be after `from` at 2s",
         ),
-        ("from = \"2s\"\nto = \"3s\"", "x.toml:4: `from` needs `to` and `every`"),
+        ("from = \"2s\"\nevery = \"3s\"", "x.toml:4: `every` needs `from` and `to`"),
         (
             "from = \"2s\"\nto = \"3s\"\nevery = \"1s\"",
-            "x.toml:4: `from` needs `expired_at_least` or `expired_at_most`",
+            "x.toml:4: `every` needs `expired_at_least` or `expired_at_most`",
         ),
     ];
     for (body, expected) in cases {
@@ -399,10 +402,10 @@ fn invalid_expectations() {
 fn invalid_header() {
     let cases = [
         (
-            "schema = 7\nnew_field = 1",
-            "x.toml:1: the scenario has schema 7, but this version replays schemas 1 to 6; use the lessor-sim that it was written for",
+            "schema = 8\nnew_field = 1",
+            "x.toml:1: the scenario has schema 8, but this version replays schemas 1 to 7; use the lessor-sim that it was written for",
         ),
-        ("duration = \"1s\"", "x.toml:1: `schema` is missing; add it, for example schema = 6"),
+        ("duration = \"1s\"", "x.toml:1: `schema` is missing; add it, for example schema = 7"),
         ("schema = 1", "x.toml:1: `duration` is missing; add it, for example duration = \"60s\""),
         (
             "schema = 1\nmembers = 8\nduration = \"1s\"",
@@ -420,8 +423,8 @@ fn invalid_header() {
     for (text, expected) in cases {
         assert_eq!(refusal(text), expected);
     }
-    let other = Scenario::parse("x.toml", "schema = 7");
-    assert!(matches!(other, Err(ScenarioError::OtherSchema { found: 7, line: 1, .. })));
+    let other = Scenario::parse("x.toml", "schema = 8");
+    assert!(matches!(other, Err(ScenarioError::OtherSchema { found: 8, line: 1, .. })));
     let wrong = Scenario::parse("x.toml", "schema = ");
     assert!(matches!(wrong, Err(ScenarioError::Invalid { line: 1, .. })));
 }

@@ -14,7 +14,7 @@ use crate::model::text;
 use super::check::{DELAYS, default_offset};
 use super::span::Span;
 use super::{
-    AnswerKind, AtMoment, Clocks, Disks, Ending, Expectation, Herd, Instruction, MemberClock,
+    AnswerKind, Clocks, Condition, Disks, Ending, Herd, Instruction, LockHolders, MemberClock,
     NetworkSettings, Origin, PartName, SCHEMA, Script, ScriptExpect, ScriptStep,
 };
 
@@ -50,7 +50,7 @@ pub(super) fn to_toml(scenario: &Script) -> String {
             "[deployment]",
             Fields(deployment.iter().map(|(key, value)| format!("{key} = {value}")).collect()),
         ),
-        ("[config]", config(&scenario.config.all, &Config::default())),
+        ("[config]", config(&scenario.config.all, &scenario.upkeep.default_config())),
         ("[log]", log(scenario)),
         ("[disk]", disks(scenario.disks)),
         ("[network]", network(scenario.network)),
@@ -76,7 +76,8 @@ pub(super) fn to_toml(scenario: &Script) -> String {
         table(&mut text, "[[step]]", &self::step(step));
     }
     for herd in &scenario.herds {
-        table(&mut text, "[[herd]]", &self::herd(herd));
+        let spread = scenario.ttl_spreads.get(&herd.first_lease).copied().unwrap_or_default();
+        table(&mut text, "[[herd]]", &self::herd(herd, spread));
     }
     for expect in &scenario.expects {
         table(&mut text, "[[expect]]", &expectation(expect));
@@ -260,12 +261,12 @@ fn fault(fault: &impl Serialize) -> String {
     field.expect("a fault is a table of one field").trim().to_owned()
 }
 
-fn herd(herd: &Herd) -> Fields {
+fn herd(herd: &Herd, ttl_spread: Duration) -> Fields {
     Fields::default()
         .field("name", quoted(&herd.name))
         .field("leases", herd.leases)
         .field("first_lease", herd.first_lease)
-        .span("ttl", herd.ttl.as_duration())
+        .field("ttl", range(herd.ttl.as_duration(), ttl_spread))
         .span("start", herd.start)
         .span_unless("over", herd.over, Duration::ZERO)
         .maybe("renew_every", herd.renew_every.map(self::span))
@@ -277,37 +278,40 @@ fn herd(herd: &Herd) -> Fields {
 }
 
 pub(super) fn expectation(expect: &ScriptExpect) -> Fields {
-    let named = |it| member(it, &expect.variables);
-    match &expect.what {
-        Expectation::At { at, member, what } => {
-            let fields = Fields::default()
-                .field("at", range(*at, expect.variables.at_spread))
-                .maybe("member", member.map(named));
-            match what {
-                AtMoment::Present(id, present) => {
-                    fields.field("lease", id).field("present", present)
-                }
-                AtMoment::Remaining { lease, at_least, at_most } => fields
-                    .field("lease", lease)
-                    .maybe("remaining_at_least", at_least.map(self::span))
-                    .maybe("remaining_at_most", at_most.map(self::span)),
-                AtMoment::Items(id, items) => fields.field("lease", id).field("items", keys(items)),
-                AtMoment::Holder(item, holder) => {
-                    fields.field("item", key(item)).field("holder", or_none(*holder))
-                }
-                AtMoment::Primary(None) if expect.is_other => {
-                    fields.field("primary", quoted("any"))
-                }
-                AtMoment::Primary(Some(old)) if expect.is_other => {
-                    fields.field("primary", Fields::default().field("not", named(*old)).inline())
-                }
-                AtMoment::Primary(primary) => fields.field("primary", or_none(primary.map(named))),
-                AtMoment::Leases(count) => fields.field("leases", count),
+    let member = expect.member.map(|it| member(it, &expect.variables));
+    let is_of_primary = matches!(expect.condition, Condition::Primary | Condition::OtherPrimary);
+    let times = match expect.to {
+        None => Fields::default().field("at", range(expect.at, expect.variables.at_spread)),
+        Some(to) => Fields::default().span("from", expect.at).span("to", to),
+    };
+    let fields = times.maybe("member", member.as_ref().filter(|_| !is_of_primary));
+    match &expect.condition {
+        Condition::Present(id, present) => fields.field("lease", id).field("present", present),
+        Condition::Items(id, items) => fields.field("lease", id).field("items", keys(items)),
+        Condition::Holder(item, holder) => {
+            fields.field("item", key(item)).field("holder", or_none(*holder))
+        }
+        Condition::Leases(count) => fields.field("leases", count),
+        Condition::Primary => fields.field("primary", or_none(member)),
+        Condition::OtherPrimary => {
+            let other = member.map(|old| Fields::default().field("not", old).inline());
+            fields.field("primary", other.unwrap_or_else(|| quoted("any")))
+        }
+        Condition::Lock(lock, holders) => {
+            let fields = fields.field("lock", key(lock));
+            match holders {
+                LockHolders::None => fields.field("holder", quoted("none")),
+                LockHolders::Any => fields.field("holder", quoted("any")),
+                LockHolders::Only(client) => fields.field("holder", quoted(client)),
+                LockHolders::AtMost(most) => fields.field("holders_at_most", most),
             }
         }
-        Expectation::Expired { from, to, every, at_least, at_most } => Fields::default()
-            .span("from", *from)
-            .span("to", *to)
+        Condition::Lapsed(count) => fields.field("lapsed", count),
+        Condition::Remaining { lease, at_least, at_most } => fields
+            .field("lease", lease)
+            .maybe("remaining_at_least", at_least.map(self::span))
+            .maybe("remaining_at_most", at_most.map(self::span)),
+        Condition::Expired { every, at_least, at_most } => fields
             .span("every", *every)
             .maybe("expired_at_least", *at_least)
             .maybe("expired_at_most", *at_most),

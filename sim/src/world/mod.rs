@@ -12,6 +12,7 @@ use self::clients::Clients;
 use self::parts::agenda::{Agenda, Due};
 use self::parts::calls::{Caller, Calls};
 use self::parts::deployment::Deployment;
+use self::parts::expectations::Expectations;
 use self::parts::faults::Faults;
 use self::parts::health::HealthMonitor;
 use self::parts::herds::Herds;
@@ -27,7 +28,7 @@ use crate::judge::{ClusterEvent, Event, Finding, Kind, Registry, Role, Topic};
 use crate::record::events::Detail;
 use crate::record::recorder::WithRole;
 use crate::record::trace::{Focus, Line};
-use crate::scenario::{Expectation, Origin, Script};
+use crate::scenario::{Condition, Origin, Script};
 
 mod audit;
 mod clients;
@@ -78,6 +79,7 @@ pub(crate) struct World {
     deployment: Deployment,
 
     steps: Steps,
+    expectations: Expectations,
     roles: Roles,
     faults: Faults,
     herds: Herds,
@@ -103,6 +105,7 @@ impl World {
             network: Network::new(scenario),
             deployment: Deployment::new(scenario),
             steps: Steps::new(scenario),
+            expectations: Expectations::default(),
             roles: Roles::new(scenario.seed),
             faults: Faults::default(),
             herds: Herds::default(),
@@ -137,9 +140,13 @@ impl World {
         for (number, at) in self.steps.times().enumerate() {
             self.agenda.plan(at, Due::Step(number));
         }
+        self.expectations = Expectations::new(scenario);
         for (number, expect) in scenario.expects.iter().enumerate() {
-            if let Expectation::At { at, .. } = expect.what {
-                self.agenda.plan(at, Due::Expect(number));
+            if !matches!(expect.condition, Condition::Expired { .. }) {
+                self.agenda.plan(expect.at, Due::Expect(number));
+                if let Some(to) = expect.to {
+                    self.agenda.plan(to, Due::ExpectEnds(number));
+                }
             }
         }
         let rate = scenario.clocks.lessees_ppm;
@@ -231,6 +238,9 @@ impl World {
 
     /// Sets the virtual time of the calls that follow.
     pub(crate) fn set_now(&mut self, now: Duration) {
+        if self.expectations.is_watching {
+            self.watch_until(now);
+        }
         self.run.set_now(now);
     }
 
@@ -246,7 +256,8 @@ impl World {
             match due {
                 Due::FirstPrimary(waited) => self.await_first_primary(waited),
                 Due::Step(step) => self.step(step),
-                Due::Expect(position) => self.check_expectation_at(position),
+                Due::Expect(number) => self.begin_expectation(number),
+                Due::ExpectEnds(number) => self.end_expectation(number),
                 Due::HerdClient(_) | Due::Retry(_) if self.run.phase() == Phase::Audit => {}
                 Due::HerdClient(number) => self.run_herd_client(number),
                 Due::Retry(step) => self.retry_step(step),
@@ -266,7 +277,7 @@ impl World {
                 Due::Probe(number) => self.send_probe(number),
                 Due::ReadBack => self.send_read(),
                 Due::Audit => self.continue_audit(),
-                Due::Elect => self.hold_election(),
+                Due::Elect(at) => self.hold_election(at),
                 Due::Revive(member) => self.revive(member),
             }
         }

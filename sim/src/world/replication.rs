@@ -46,11 +46,15 @@ impl World {
         if self.is_led() || !self.observers.sees(Unseen::Log) {
             return None;
         }
-        let elects = !self.log.is_modelled()
-            || self.scenario.upkeep.election_timeout.is_some()
-            || !self.allows_faults();
         let cut_off = self.log.leader().filter(|leader| self.machines.is_up(*leader));
-        Some(Leaderless { cut_off, elects })
+        Some(Leaderless { cut_off, elects: self.elects() })
+    }
+
+    /// Whether the log elects a leader without a step.
+    pub(super) fn elects(&self) -> bool {
+        !self.log.is_modelled()
+            || self.scenario.upkeep.election_timeout.is_some()
+            || !self.allows_faults()
     }
 
     /// Calls `call` with the modelled log, if the scenario uses it.
@@ -238,9 +242,8 @@ impl World {
     }
 
     /// Elects a member that can lead in place of a leader that cannot.
-    pub(super) fn hold_election(&mut self) {
-        self.log.clear_election();
-        if self.is_led() {
+    pub(super) fn hold_election(&mut self, at: Duration) {
+        if !self.log.take_election(at) || self.is_led() {
             return;
         }
         if self.log.leader().is_some_and(|leader| self.is_outdated(leader)) {
@@ -264,8 +267,8 @@ impl World {
         let Some(timeout) = timeout.or(is_healed.then_some(ELECTION_TIMEOUT)) else { return };
         if self.is_led() {
             self.log.clear_election();
-        } else if let Some(delay) = self.log.schedule_election(timeout, is_healed) {
-            self.agenda.plan(self.now() + delay, Due::Elect);
+        } else if let Some(at) = self.log.schedule_election(self.run.now(), timeout, is_healed) {
+            self.agenda.plan(at, Due::Elect(at));
         }
     }
 }

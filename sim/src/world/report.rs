@@ -1,20 +1,22 @@
 //! The report of a run: violations, unmet expectations, and what could not be checked.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
 use lessor::LeaseId;
 use strum::VariantArray as _;
 
 use super::World;
+use super::parts::expectations::Stage;
 use super::parts::observers::Unseen;
 use super::parts::outcomes::Outcome;
 use crate::compat;
 use crate::judge::{HISTORY_PROPERTIES, Property, registry};
 use crate::record::coverage::{MARK_NEEDS, MARKS};
+use crate::record::fulfilment::{Delay, Fulfilment};
 use crate::record::report::Report;
 use crate::scenario::operation::DisruptionKind;
-use crate::scenario::{FaultKind, Need};
+use crate::scenario::{ExpectId, FaultKind, Need};
 
 impl World {
     pub(crate) fn report(&self) -> Report {
@@ -23,7 +25,13 @@ impl World {
         let virtual_time = first.or(self.run.ended_at()).unwrap_or(self.scenario.duration);
         let mut report = Report {
             stopped_at: self.run.until().filter(|_| violations.is_empty()),
-            without_effect: self.faults.outcomes.without_effect().cloned().collect(),
+            without_effect: self
+                .faults
+                .outcomes
+                .without_effect()
+                .cloned()
+                .chain(self.unanswered_expectations())
+                .collect(),
             faults: self.faults.outcomes.counts(),
             ..self.observers.report(&self.scenario, virtual_time, |lease| self.client_of(lease))
         };
@@ -33,7 +41,27 @@ impl World {
         );
         report.hidden = self.hidden(&report);
         report.trace.fulfilment.effective = self.effective_steps(&report);
+        report.trace.fulfilment.delays = self.delays(&report.trace.fulfilment);
         report
+    }
+
+    /// For each condition that became true after a fault, how long that took.
+    fn delays(&self, fulfilment: &Fulfilment) -> BTreeMap<ExpectId, Delay> {
+        let faults = || {
+            self.faults.outcomes.iter().filter_map(|outcome| {
+                let step = self.scenario.steps.get(outcome.step)?;
+                let counts = step.action.is_harmful() && fulfilment.had_effect(step);
+                counts.then_some((outcome.began, step.position?))
+            })
+        };
+        let timed =
+            self.expectations.all().iter().filter(|it| it.is_timed && it.stage == Stage::Done);
+        let delays = timed.filter_map(|tracked| {
+            let since = tracked.true_since.filter(|_| tracked.was_false)?;
+            let (began, step) = faults().filter(|(began, _)| *began <= since).max()?;
+            Some((tracked.expect.id(), Delay { step, time: since - began }))
+        });
+        delays.collect()
     }
 
     /// The positions of the steps that had an effect, or whose effect the host does not show.
@@ -95,7 +123,7 @@ impl World {
     }
 
     /// The name of the client that uses a lease, unless several do.
-    fn client_of(&self, lease: LeaseId) -> Option<String> {
+    pub(super) fn client_of(&self, lease: LeaseId) -> Option<String> {
         let herd = self.scenario.herds.iter().find(|herd| herd.has(lease));
         herd.map(|herd| format!("{}/{lease}", herd.name)).or_else(|| self.steps.client_of(lease))
     }

@@ -136,6 +136,11 @@ impl World {
                 (served && matches!(self.steps.target(step), Whom::After(_)), None)
             }
             Caller::Herd(number) => {
+                if let Ok(Response::Granted { ttl, .. } | Response::Renewed { ttl }) = answer {
+                    let until =
+                        self.herd_clock(number).read(sent).saturating_add(ttl.as_duration());
+                    self.herd_client_relies(number, Some(until));
+                }
                 let client = self.herds.client_mut(number);
                 let elsewhere = answer.is_ok() && matches!(client.whom(), Whom::After(_));
                 (elsewhere, Some(client.answered(self.run.now(), sent, Some((member, answer)))))
@@ -345,15 +350,23 @@ impl World {
         let Some(Call { caller, member, .. }) = self.take_call(call) else { return };
         let Caller::Herd(number) = caller else { unreachable!("only a herd requests a guard") };
         self.observers.acknowledge();
+        self.herd_client_relies(number, None);
         let next = self.herds.start_guard(number, call, member);
         self.emit_guard_event(Some(member), number, GuardNews::Lives { call }, Some(next.label));
         self.plan_herd_client(number, next.at);
         self.drain_log();
     }
 
-    /// A guard has lost its lease.
-    pub(crate) fn guard_lost(&mut self, number: usize, call: u64, why: &CallError) {
+    /// A guard has ended, at its `deadline` or earlier.
+    pub(crate) fn guard_lost(
+        &mut self,
+        number: usize,
+        call: u64,
+        why: &CallError,
+        deadline: Instant,
+    ) {
         let Some(next) = self.herds.lose_guard(self.now(), number, call, why) else { return };
+        self.herd_client_relies(number, Some(deadline));
         let outcome = if next.at.is_some() { "guard lost" } else { next.label };
         self.emit_guard_event(None, number, GuardNews::Lost { why }, Some(outcome));
         self.plan_herd_client(number, next.at);

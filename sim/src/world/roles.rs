@@ -76,7 +76,7 @@ impl World {
 
     /// Starts the scenario's times if there is a primary, or if one is overdue. `waited` is the time of this poll.
     pub(super) fn await_first_primary(&mut self, waited: Duration) {
-        if self.holders().primary.is_none() {
+        if self.running_primary().is_none() {
             if waited < self.health.bounds().of(Promise::Election) {
                 self.scenario.duration += POLL_INTERVAL;
                 self.agenda.plan(waited + POLL_INTERVAL, Due::FirstPrimary(waited + POLL_INTERVAL));
@@ -95,18 +95,26 @@ impl World {
         self.plan_scenario();
     }
 
-    pub(super) fn holders(&self) -> Holders {
-        let oracle = self.observers.oracle();
-        let has_tap = self.scenario.host == PartName::DRIVER || self.shows_state();
-        let running = Vec::from_iter(self.members().filter(|member| self.machines.is_up(*member)));
-        let leads = |member: &MemberId| {
-            if oracle.follows_log() {
-                self.log.leader() == Some(*member)
-            } else {
-                self.scenario.members == 1
-            }
+    /// The member with the role "leader".
+    pub(super) fn running_leader(&self) -> Option<MemberId> {
+        let leader = if self.observers.oracle().follows_log() {
+            self.log.leader()
+        } else {
+            (self.scenario.members == 1).then_some(MemberId(1))
         };
-        let leader = running.iter().copied().find(leads);
+        leader.filter(|leader| self.machines.is_up(*leader))
+    }
+
+    /// The member with the role "primary". Only the tap shows a promotion, so without it that is the leader.
+    pub(super) fn running_primary(&self) -> Option<MemberId> {
+        let has_tap = || self.shows_state() || self.scenario.host == PartName::DRIVER;
+        self.running_leader().filter(|it| self.observers.oracle().is_primary(*it) || !has_tap())
+    }
+
+    fn holders(&self) -> Holders {
+        let oracle = self.observers.oracle();
+        let running = Vec::from_iter(self.members().filter(|member| self.machines.is_up(*member)));
+        let leader = self.running_leader();
         let follows = |member: &MemberId| {
             Some(*member) != leader
                 && !oracle.is_primary(*member)
@@ -117,8 +125,7 @@ impl World {
         if let Some(leader) = leader.filter(|leader| self.can_lead(*leader)) {
             followers.retain(|member| self.are_connected(leader, *member));
         }
-        let primary = leader.filter(|leader| !has_tap || oracle.is_primary(*leader));
-        Holders { leader, primary, followers, running }
+        Holders { leader, primary: self.running_primary(), followers, running }
     }
 
     fn note_role(&mut self, words: String) {

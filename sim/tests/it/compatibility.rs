@@ -51,11 +51,11 @@ fn schemas_round_trip() {
     let two = include_str!("../fixtures/scenario-2.toml");
     let three = include_str!("../fixtures/scenario-3.toml");
     assert_same_scenario(&rewrite(two), two);
-    assert_eq!(rewrite(three), three.replace("schema = 3", "schema = 6"));
+    assert_eq!(rewrite(three), three.replace("schema = 3", "schema = 7"));
     let four = include_str!("../fixtures/scenario-4.toml");
-    assert_eq!(rewrite(four), four.replace("schema = 4", "schema = 6"));
+    assert_eq!(rewrite(four), four.replace("schema = 4", "schema = 7"));
     let five = include_str!("../fixtures/scenario-5.toml");
-    assert_eq!(rewrite(five), five.replace("schema = 5", "schema = 6"));
+    assert_eq!(rewrite(five), five.replace("schema = 5", "schema = 7"));
 }
 
 #[test]
@@ -164,6 +164,25 @@ fn events_file_with_clients_renders() {
 }
 
 #[test]
+fn events_file_with_holds_renders() {
+    let stored = include_str!("../fixtures/events-3.jsonl");
+    assert_eq!(events_in(&picture(stored)), stored);
+    let scenario = concat!(env!("CARGO_MANIFEST_DIR"), "/../scenarios/two-holders.toml");
+    let current = V0_1_1.sim(&["replay", scenario, "--events", "-"]);
+    let overlap = [("app-1", true), ("app-2", true), ("app-1", false), ("app-2", false)];
+    for (events, expected) in
+        [(stored, &[("app-1", true), ("app-1", false)][..]), (&current, &overlap)]
+    {
+        assert_eq!(parse(events.lines().next().unwrap())["schema"], "lessor-sim/events@3");
+        let holds = events.lines().map(parse).filter(|it| it["k"] == "hold" && it["lock"] == "x");
+        assert_eq!(
+            json!(Vec::from_iter(holds.map(|it| json!([it["by"], it["held"]])))),
+            json!(expected)
+        );
+    }
+}
+
+#[test]
 fn events_file_of_failed_run_renders() {
     for (release, line, text) in [
         (V0_1_4, 17, "lease 7 is present, which was not expected"),
@@ -252,7 +271,7 @@ fn assert_same_scenario(actual: &str, expected: &str) {
 /// Gives each `inject` step its own name. Removes and returns the settings of `deployment` or of a `tune` step.
 fn to_current_schema(scenario: &mut Value) -> Value {
     let mut tuning = scenario.as_object_mut().unwrap().remove("deployment").unwrap_or(json!({}));
-    scenario["schema"] = 6.into();
+    scenario["schema"] = 7.into();
     scenario["step"].as_array_mut().unwrap().retain_mut(|step| {
         let Some(Value::Object(mut fields)) = step.as_object_mut().unwrap().remove("inject") else {
             return true;

@@ -12,10 +12,10 @@ const FAILOVER: &str = "schema = 6\nmembers = 3\nduration = '9s'\ntimes_from = '
     expect = [{ at = '3.5s', primary = { not = 'old' } },\n{ at = '8s', primary = 'any' }]\n\
     step = [{ at = '0s..1s', grant = { ttl = '20s' } },\n{ at = '2s', kill = { member = 'leader' }, as = 'old' }]\n";
 
-struct Directory(TempDir);
+pub(crate) struct Directory(TempDir);
 
 impl Directory {
-    fn with(files: &[(&str, &str)]) -> Self {
+    pub(crate) fn with(files: &[(&str, &str)]) -> Self {
         let directory = tempfile::tempdir().unwrap();
         for (name, text) in files {
             fs::write(directory.path().join(name), text).unwrap();
@@ -24,7 +24,7 @@ impl Directory {
     }
 
     /// Runs a command, checks its exit code, and returns its standard error and output.
-    fn sim(&self, arguments: &str, code: i32) -> String {
+    pub(crate) fn sim(&self, arguments: &str, code: i32) -> String {
         let mut command = Command::new(env!("CARGO_BIN_EXE_lessor-sim"));
         let output = command.current_dir(&self.0).args(arguments.split(' ')).output().unwrap();
         let text = String::from_utf8([output.stderr, output.stdout].concat()).unwrap();
@@ -32,11 +32,11 @@ impl Directory {
         text
     }
 
-    fn read(&self, name: &str) -> String {
+    pub(crate) fn read(&self, name: &str) -> String {
         fs::read_to_string(self.0.path().join(name)).unwrap()
     }
 
-    fn json(&self, name: &str) -> Value {
+    pub(crate) fn json(&self, name: &str) -> Value {
         serde_json::from_str(&self.read(name)).unwrap()
     }
 }
@@ -110,10 +110,14 @@ fn shards_merge_to_the_whole() {
 }
 
 #[test]
-fn schema_3_merges() {
-    let here = Directory::with(&[("stored.json", include_str!("../fixtures/campaign-3.json"))]);
-    here.sim("merge stored.json --json merged.json", 1);
-    assert_eq!(here.json("merged.json"), here.json("stored.json"));
+fn stored_campaigns_merge() {
+    for stored in
+        [include_str!("../fixtures/campaign-3.json"), include_str!("../fixtures/campaign-4.json")]
+    {
+        let here = Directory::with(&[("stored.json", stored)]);
+        here.sim("merge stored.json --json merged.json", 1);
+        assert_eq!(here.json("merged.json"), here.json("stored.json"));
+    }
 }
 
 #[test]

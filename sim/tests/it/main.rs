@@ -47,6 +47,8 @@ mod operations;
 #[cfg(madsim)]
 mod own_parts;
 #[cfg(madsim)]
+mod questions;
+#[cfg(madsim)]
 mod recipes;
 #[cfg(madsim)]
 mod recording;
@@ -56,7 +58,6 @@ mod roles;
 mod scenarios;
 #[cfg(madsim)]
 mod shrink;
-#[cfg(madsim)]
 #[cfg(madsim)]
 mod timeline;
 #[cfg(madsim)]

@@ -8,7 +8,7 @@ use lessor_sim::record::report::{Report, Verdict};
 use lessor_sim::record::trace::Line;
 use lessor_sim::scenario::{SCHEMA, Scenario, Script};
 
-const LOGS: [&str; 2] = ["modelled", "raft"];
+pub(crate) const LOGS: [&str; 2] = ["modelled", "raft"];
 
 /// A cluster of three. The body starts at line 6.
 fn text(log: &str, body: &str) -> String {
@@ -18,12 +18,12 @@ fn text(log: &str, body: &str) -> String {
     )
 }
 
-fn replay(text: &str, seed: u64) -> Report {
+pub(crate) fn replay(text: &str, seed: u64) -> Report {
     let script = Script::from_toml("x.toml", text).unwrap_or_else(|error| panic!("{error}"));
     Testbed::new().replay_script(&script.with_seed(seed))
 }
 
-fn clean(text: &str, seed: u64) -> Report {
+pub(crate) fn clean(text: &str, seed: u64) -> Report {
     let report = replay(text, seed);
     assert_eq!(
         (report.verdict(), findings(&report)),
@@ -33,11 +33,11 @@ fn clean(text: &str, seed: u64) -> Report {
     report
 }
 
-fn findings(report: &Report) -> Vec<String> {
+pub(crate) fn findings(report: &Report) -> Vec<String> {
     report.findings().collect()
 }
 
-fn line<'r>(report: &'r Report, words: &str) -> &'r Line {
+pub(crate) fn line<'r>(report: &'r Report, words: &str) -> &'r Line {
     let found = report.trace.lines().iter().find(|line| line.words.contains(words));
     found.unwrap_or_else(|| panic!("no line has {words:?}:\n{}", report.trace))
 }
@@ -311,6 +311,9 @@ fn released_type_refuses_what_it_would_lose() {
         "step = [{ at = '1s', kill = { member = 1, for = '1s' } }]",
         "step = [{ at = '1s..2s', kill = { member = 1 } }]",
         "expect = [{ at = '1s', primary = 'any' }]",
+        "expect = [{ at = '1s', lapsed = 0 }]",
+        "expect = [{ from = '1s', to = '2s', leases = 0 }]",
+        "herd = [{ leases = 1, ttl = '2s..3s' }]",
     ] {
         assert!(parse(body).unwrap_err().to_string().contains("Script::from_file"), "{body}");
     }
@@ -319,5 +322,8 @@ fn released_type_refuses_what_it_would_lose() {
 #[test]
 fn schema_6_round_trips() {
     let text = include_str!("../fixtures/scenario-6.toml");
-    assert_eq!(Script::from_toml("x", text).unwrap().to_toml(), text);
+    assert_eq!(
+        Script::from_toml("x", text).unwrap().to_toml(),
+        text.replace("schema = 6", "schema = 7")
+    );
 }

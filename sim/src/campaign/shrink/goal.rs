@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::campaign::fingerprint::{EXPECTATION, fails_like};
 use crate::host::{Job, Options, Testbed};
-use crate::record::fulfilment::Fulfilment;
+use crate::record::fulfilment::Miss;
 use crate::record::report::Report;
 use crate::scenario::Script;
 
@@ -51,12 +51,9 @@ impl<'a> Goal<'a> {
         scenario: &Script,
         cancelled: &Arc<AtomicBool>,
     ) -> bool {
-        let missed = self.original.trace.fulfilment.missed.first();
-        let Some(miss) = missed.filter(|_| self.fingerprint == EXPECTATION) else { return false };
+        let Some(miss) = self.miss() else { return false };
         let meets = |variant: Script| {
-            let Fulfilment { met, missed, .. } =
-                replay(self.testbed, &variant, cancelled).trace.fulfilment;
-            met.contains(&miss.line) && missed.iter().all(|it| it.line != miss.line)
+            replay(self.testbed, &variant, cancelled).trace.fulfilment.met.contains_key(&miss.id)
         };
         match control {
             Control::NoFaults => {
@@ -70,9 +67,22 @@ impl<'a> Goal<'a> {
 
     pub(crate) fn fails(&self, candidate: &Script, cancelled: &Arc<AtomicBool>) -> bool {
         let Self { testbed, fingerprint, original } = self;
-        testbed.validate_script(candidate).is_ok()
-            && fails_like(&replay(testbed, candidate, cancelled), fingerprint, original)
+        if testbed.validate_script(candidate).is_err() {
+            return false;
+        }
+        let report = replay(testbed, candidate, cancelled);
+        let keeps_service = |first: &Miss| {
+            let mut missed = report.trace.fulfilment.missed.iter();
+            missed.any(|it| it.id == first.id && it.service.is_as_good_as(first.service))
+        };
+        fails_like(&report, fingerprint, original)
+            && self.miss().is_none_or(keeps_service)
             && !cancelled.load(Ordering::Relaxed)
+    }
+
+    /// The missed expectation, if that is the failure.
+    fn miss(&self) -> Option<&Miss> {
+        self.original.trace.fulfilment.missed.first().filter(|_| self.fingerprint == EXPECTATION)
     }
 }
 

@@ -6,10 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
 use super::summary::{basis_line, details, heading, totals};
-use super::{Failures, FuzzArgs, NO_SEED, describe, page, search};
-use crate::campaign::files::{
-    ExpectationCount, FileCampaign, FileTally, SCHEMA, Skipped, StepCount,
-};
+use super::{Failures, FuzzArgs, NO_SEED, answers, describe, page, search};
+use crate::campaign::files::{FileCampaign, FileTally, SCHEMA, Skipped};
 use crate::campaign::seeds::{Ended, Plan};
 use crate::cli::Tool;
 use crate::cli::input::{find, load};
@@ -38,10 +36,13 @@ pub(super) fn run(
     let total = plan.seeds.map(|seeds| seeds.div_ceil(plan.shard.1).saturating_mul(files.into()));
     let progress = Progress::begin("seeds", total, &interrupt);
     let failures = Vec::from_iter(scripts.iter().map(|script| Failures::new(tool, Some(script))));
-    for (file, failures) in campaign.files.iter_mut().zip(&failures) {
+    for ((file, script), failures) in campaign.files.iter_mut().zip(&scripts).zip(&failures) {
         let counts = Mutex::new(&mut *file);
-        let each = |report: &_| counts.lock().unwrap_or_else(PoisonError::into_inner).count(report);
+        let each = |report: &_| {
+            counts.lock().unwrap_or_else(PoisonError::into_inner).count(script, report)
+        };
         file.tally = search(&plan, failures, &interrupt, &progress, &each);
+        file.summarise();
     }
     drop(progress);
     let code = show(tool, &campaign, &failures, json);
@@ -124,7 +125,7 @@ pub(crate) fn show(
         }
         described += &failures.describe(&file.tally);
         let _ = writeln!(text, "{}: {}", heading(file.verdict(), &file.tally), title(file));
-        text += &counts(file, failures, tool.verbose || campaign.files.len() == 1);
+        text += &answers::text(file, failures, tool.verbose || campaign.files.len() == 1);
     }
     let prints = json.leaves_stdout() && !total.seeds.is_empty();
     let code = json.write_json(code, &serde_json::to_value(campaign).expect("its keys are text"));
@@ -148,13 +149,20 @@ fn render(tool: &Tool, campaign: &FileCampaign, failures: &[Failures<'_>], path:
     let mut sections = String::new();
     for (file, failures) in campaign.files.iter().zip(failures) {
         let title = format!("{}: {}", heading(file.verdict(), &file.tally).word, title(file));
-        sections += &page::section(&title, &counts(file, failures, true));
+        sections += &answers::html(&title, file, failures);
         sections += &page::failures(failures, &file.tally, path);
     }
     if !campaign.skipped.is_empty() {
         sections += &page::section("Skipped", &skipped(campaign));
     }
-    page::render(tool, campaign.verdict(), &campaign.total(), &sections)
+    // Most marks and faults belong to generated scenarios, so a file is not expected to reach them.
+    let total = campaign.total();
+    let statistics = page::statistics(tool, &total);
+    let _ = writeln!(
+        sections,
+        "<details><summary>Coverage of the engine</summary>\n{statistics}</details>"
+    );
+    page::render(campaign.verdict(), &total, &sections)
 }
 
 fn skipped(campaign: &FileCampaign) -> String {
@@ -167,38 +175,4 @@ fn skipped(campaign: &FileCampaign) -> String {
 
 fn title(file: &FileTally) -> String {
     format!("{} on {}, {}", file.file, file.log, count(file.tally.seeds.len(), "seed", "seeds"))
-}
-
-/// A line for each step and expectation; without `all`, only for those that fell short in some seed. Saves one seed
-/// that misses each expectation.
-fn counts(file: &FileTally, failures: &Failures<'_>, all: bool) -> String {
-    let seeds = file.tally.seeds.len();
-    let mut lines = String::new();
-    for StepCount { line, text, effective, .. } in
-        file.steps.iter().filter(|it| all || it.effective < seeds)
-    {
-        let _ = writeln!(lines, "  line {line}: {text} took effect in {effective} of {seeds}");
-    }
-    for ExpectationCount { line, text, met, missed } in
-        file.expectations.iter().filter(|it| all || it.met < seeds)
-    {
-        let unchecked = match seeds.saturating_sub(met + missed.len()) {
-            0 => String::new(),
-            unchecked => format!(", and was not checked in {unchecked}"),
-        };
-        let outcomes = file.tally.seeds.iter().filter(|outcome| missed.contains(&outcome.seed));
-        let Some(shortest) = outcomes.min_by_key(|outcome| outcome.events) else {
-            let _ = writeln!(lines, "  line {line}: {text} was met in {met} of {seeds}{unchecked}");
-            continue;
-        };
-        failures.save(shortest);
-        let percent = missed.len() as f64 * 100.0 / seeds as f64;
-        let _ = writeln!(
-            lines,
-            "  line {line}: {text} was missed in {} of {seeds} ({percent:.1}%){unchecked}\n    for example in {}",
-            missed.len(),
-            failures.argument(shortest)
-        );
-    }
-    lines
 }

@@ -14,19 +14,23 @@ use crate::record::report::Verdict;
 use crate::scenario::FaultKind;
 use strum::VariantArray as _;
 
-/// Renders the page. `sections` is the HTML that precedes the statistics.
-pub(super) fn render(tool: &Tool, verdict: Verdict, tally: &Tally, sections: &str) -> String {
+/// Renders the page around the HTML of its `sections`.
+pub(super) fn render(verdict: Verdict, tally: &Tally, sections: &str) -> String {
     let class = if verdict == Verdict::Clean { "good" } else { "bad" };
     let verdict = heading(verdict, tally).word;
-    let mut page = format!(
+    format!(
         "<!doctype html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n\
          <title>campaign: {verdict}</title>\n<meta name=\"viewport\" content=\"width=device-width\">\n\
          <meta http-equiv=\"Content-Security-Policy\" content=\"default-src 'none'; style-src 'unsafe-inline'\">\n\
          <style>{STYLE}</style>\n</head>\n<body>\n\
-         <h1><span class=\"{class}\">{verdict}</span> {}</h1>\n",
+         <h1><span class=\"{class}\">{verdict}</span> {}</h1>\n{sections}</body>\n</html>\n",
         escaped(&totals(tally)),
-    );
-    page.push_str(sections);
+    )
+}
+
+/// Renders the coverage of marks, faults and properties.
+pub(super) fn statistics(tool: &Tool, tally: &Tally) -> String {
+    let mut page = String::new();
     growth(&mut page, tally);
     let faults = tally.faults.iter().map(|(kind, injected)| {
         let words = format!("{} of {}", injected.effective, injected.ordered);
@@ -49,7 +53,6 @@ pub(super) fn render(tool: &Tool, verdict: Verdict, tally: &Tally, sections: &st
         (seed.as_str(), *wall, longest, format!("{} ms, {events} events", wall / 1_000))
     });
     bars(&mut page, "The slowest seeds", slowest);
-    page.push_str("</body>\n</html>\n");
     page
 }
 
@@ -202,7 +205,7 @@ fn from(page: &Path, path: &Path) -> PathBuf {
 }
 
 /// Escapes text for HTML.
-fn escaped(text: &str) -> impl Display {
+pub(super) fn escaped(text: &str) -> impl Display {
     fmt::from_fn(move |f| {
         text.chars().try_for_each(|c| match c {
             '&' => f.write_str("&amp;"),
@@ -250,7 +253,7 @@ mod tests {
     fn page_lists_failures_offline() {
         let page_of = |tool: &Tool, path: &str| {
             let sections = failures(&Failures::new(tool, None), &tally(), Path::new(path));
-            render(tool, Verdict::Safety, &tally(), &sections)
+            render(Verdict::Safety, &tally(), &(sections + &statistics(tool, &tally())))
         };
         let tool = Tool::of(crate::host::Testbed::new().called("cargo sim"));
         let page = page_of(&tool, "reports/today/page.html");

@@ -302,7 +302,13 @@ impl ExecutorPlatform for Process {
                 let text = format!("its watch of {subject} misses events, and must resynchronise");
                 self.shared.world().client_note(self.client, "operation", &text);
             }
-            Milestone::Waiting(_) | Milestone::Left(..) | Milestone::Lagged(_) => {}
+            Milestone::Relies(lease, until) if self.is_alive() => {
+                self.shared.world().client_relies(self.client, lease, until);
+            }
+            Milestone::Waiting(_)
+            | Milestone::Relies(..)
+            | Milestone::Left(..)
+            | Milestone::Lagged(_) => {}
             Milestone::Queued => {
                 if let Some(scope) = scope {
                     self.announce(&RecipeEvent::Queued(scope.id));
@@ -310,7 +316,10 @@ impl ExecutorPlatform for Process {
             }
             Milestone::Acquired(name, token) => {
                 let lease = scope.and_then(|scope| scope.lease);
-                self.shared.update(|world| world.client_acquires(self.client, name, token, lease));
+                self.shared.update(|world| {
+                    world.client_acquires(self.client, name, token, lease);
+                    world.client_gets_guard(self.client, name, token);
+                });
             }
             Milestone::Checked => {
                 self.shared.update(|world| world.client_reaches(self.client, ClientWindow::Check));

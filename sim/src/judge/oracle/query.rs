@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use lessor::{Entry, Instant, LeaseId, LogIndex, MemberId, Request, Snapshot, Ticket};
+use lessor::{Command, Entry, Instant, LeaseId, LogIndex, MemberId, Request, Snapshot, Ticket};
 
 use super::Oracle;
 use crate::judge::{Judgements, Property, Reported, Subject};
@@ -75,6 +75,16 @@ impl Oracle {
             state.apply(entry);
         }
         state
+    }
+
+    /// Whether a grant of this lease may have committed. A restore discards the entries that would tell.
+    pub(crate) fn was_granted(&self, lease: LeaseId) -> bool {
+        let grants = |entry: &Entry| {
+            let command = entry.proposal.as_ref().map(|proposal| &proposal.command);
+            matches!(command, Some(Command::Grant { id, .. }) if *id == lease)
+                && !State::default().apply(entry).leases.is_empty()
+        };
+        !self.restored_at.is_zero() || self.log.iter().any(grants)
     }
 
     /// The committed entry at an index.

@@ -290,6 +290,12 @@ pub(super) enum Body<'a> {
         #[serde(skip_serializing_if = "Option::is_none")]
         until: Option<Number>,
     },
+    Hold {
+        by: &'a str,
+        lock: &'a str,
+        token: u64,
+        held: bool,
+    },
     Bin {
         /// The client group whose leases the counted events concern.
         #[serde(skip_serializing_if = "Option::is_none")]

@@ -31,6 +31,8 @@ mod outside;
 pub const SCHEMA: &str = "lessor-sim/events@1";
 /// The version of a file that has events of the kind `client`. Other files have version 1.
 const SCHEMA_WITH_CLIENTS: &str = "lessor-sim/events@2";
+/// The schema of a file that also has the kind `hold`.
+const SCHEMA_WITH_HOLDS: &str = "lessor-sim/events@3";
 
 /// Selects the events that get a line each. The rest are counted, in one line per second.
 #[derive(Clone, Debug, Default)]
@@ -299,9 +301,24 @@ impl EventLog {
     ) {
         self.pass(now);
         self.logged = Logged::default();
-        self.schema = SCHEMA_WITH_CLIENTS;
+        self.schema = self.schema.max(SCHEMA_WITH_CLIENTS);
         let mut at = At { now, words: [format!("{by}: {text}")].into(), ..At::default() };
         self.push(&mut at, None, Body::Client { by, what, until: until.map(nanos) });
+    }
+
+    /// Records that a client begins or ceases to believe that it holds a lock.
+    pub(crate) fn hold(
+        &mut self,
+        now: Duration,
+        by: &str,
+        lock: &lessor::Item,
+        token: lessor::LogIndex,
+        held: bool,
+    ) {
+        self.pass(now);
+        self.schema = SCHEMA_WITH_HOLDS;
+        let body = Body::Hold { by, lock: &lock.to_string(), token: token.0, held };
+        self.push(&mut At { now, ..At::default() }, None, body);
     }
 
     /// Records the start of a member that has reported no state.

@@ -7,6 +7,8 @@ const INK = ['#000', '#fff', '#000', '#000', '#000', '#000', '#000', '#000'];
 const WRONG = '#D55E00';
 const FONT = 'system-ui, "DejaVu Sans", sans-serif';
 const HEIGHT = { story: 58, disk: 46, why: 52, world: 68, member: 84, lease: 100, herd: 60, client: 64 };
+const HOLD_ROW = 19;
+const MOST_LOCKS = 8;
 
 const color = (m) => MEMBER[m] ?? MEMBER[0];
 
@@ -22,6 +24,10 @@ class View {
     const lanes = [{ kind: 'world', name: 'log and network' }];
     if (this.model.header.why) lanes.unshift({ kind: 'why', name: 'failure rate' });
     if (this.badges.size) lanes.unshift({ kind: 'story', name: 'causes' });
+    for (const [lock, holds] of [...this.model.locks].slice(0, MOST_LOCKS)) {
+      const clients = [...new Set(holds.map((hold) => hold.e.by))].sort();
+      lanes.push({ kind: 'lock', name: `lock ${lock}`, lock, holds, clients, height: 6 + HOLD_ROW * clients.length });
+    }
     for (const name of [...this.model.clients.keys()].sort()) lanes.push({ kind: 'client', name });
     for (const member of this.model.members.values()) {
       lanes.push({ kind: 'member', name: `member ${member.id}`, member });
@@ -30,11 +36,11 @@ class View {
       const cut = !this.badges.size && member.writings.some((of) => of.cut);
       if ((told || cut) && member.writings.some((of) => of.done.length)) lanes.push({ kind: 'disk', name: `disk of ${member.id}`, member });
     }
-    for (const id of this.shownLeases) lanes.push({ kind: 'lease', name: `lease ${id}`, lease: this.model.leases.get(id) });
+    for (const id of this.shownLeases) lanes.push({ kind: 'lease', name: leaseName(this.model.leases.get(id)), lease: this.model.leases.get(id) });
     const { herds } = this.model.header;
     if (herds.length) lanes.push({ kind: 'herd', name: herds.length === 1 ? `herd ${herds[0].name}` : 'herds', herds });
     let y = 4;
-    for (const lane of lanes) { lane.height = HEIGHT[lane.kind]; lane.y = y; y += lane.height + 4; }
+    for (const lane of lanes) { lane.height ??= HEIGHT[lane.kind]; lane.y = y; y += lane.height + 4; }
     this.lanes = lanes; this.height = y + 8;
     // The events of each lane, and where they stand in it.
     for (const lane of lanes) lane.events = this.eventsOf(lane);
@@ -42,6 +48,7 @@ class View {
 
   eventsOf(lane) {
     if (lane.kind === 'client') return this.model.clients.get(lane.name);
+    if (lane.kind === 'lock') return lane.holds.map((hold) => hold.e);
     if (lane.kind === 'member') return lane.member.events.filter((e) => !INSIDE.has(e.k) || e.k === 'commit');
     if (lane.kind === 'disk') return lane.member.events.filter((e) => e.k === 'disk');
     if (lane.kind === 'lease') return lane.lease.events.filter((e) => ['ask', 'told', 'gave-up', 'lost', 'expire', 'guard', 'judge'].includes(e.k));
@@ -197,6 +204,22 @@ class View {
     this.ticks(lane.disk ??= member.events.filter((e) => e.k === 'disk'), y + 79, 4, this.c.dim);
   }
 
+  // Each client has a row, so that two holders are one above the other. Their overlap is marked.
+  lock(lane) {
+    const g = this.g;
+    let heldUntil = 0;
+    for (const { from, to, e } of lane.holds) {
+      const y = this.place(e);
+      const whole = this.span(from, to);
+      const overlap = from < heldUntil && this.span(from, Math.min(to, heldUntil));
+      heldUntil = Math.max(heldUntil, to);
+      if (!whole) continue;
+      g.fillStyle = this.c.fg; g.fillRect(whole[0], y - 8, whole[1] - whole[0], 16);
+      if (overlap) { g.fillStyle = this.c.bad; g.fillRect(overlap[0], y - 8, overlap[1] - overlap[0], 16); }
+      this.label(`${e.by}, token ${e.token}${overlap ? ': a second holder' : ''}`, whole[0], whole[1] - whole[0], y, this.c.bg, `bold 11px ${FONT}`);
+    }
+  }
+
   // The latest events are labelled first, since they lead to the violation.
   client(lane) {
     const font = `10.5px ${FONT}`, free = [Infinity, Infinity, Infinity];
@@ -341,7 +364,8 @@ class View {
   }
 
   laneOf(e) {
-    if (e.k === 'client') return this.lanes.find((lane) => lane.kind === 'client' && lane.name === e.by);
+    const lock = e.k === 'hold' && this.lanes.find((lane) => lane.lock === e.lock);
+    if (e.k === 'client' || e.k === 'hold') return lock || this.lanes.find((lane) => lane.kind === 'client' && lane.name === e.by);
     const of = ['ask', 'told', 'gave-up', 'lost', 'judge', 'guard'].includes(e.k) && e.lease != null
       ? this.lanes.find((lane) => lane.kind === 'lease' && lane.lease.id === String(e.lease)) : null;
     const disk = e.k === 'disk' ? this.lanes.find((lane) => lane.kind === 'disk' && lane.member.id === e.m) : null;
@@ -351,6 +375,7 @@ class View {
   place(e) {
     const lane = this.laneOf(e);
     if (lane.kind === 'client') return lane.y + 21;
+    if (lane.kind === 'lock') return lane.y + 12 + HOLD_ROW * lane.clients.indexOf(e.by);
     if (lane.kind === 'lease') return lane.y + 12;
     if (lane.kind === 'world') return lane.y + 40;
     if (lane.kind === 'disk') return lane.y + 27;
@@ -437,7 +462,7 @@ class View {
       g.font = `bold 12px ${FONT}`;
       // The longest ids leave no room for the word.
       const whole = lane.kind !== 'lease' || x + g.measureText(lane.name).width < GUTTER - 3;
-      this.text(whole ? lane.name : lane.lease.id, x, lane.y + 13, bad ? this.c.bad : this.c.fg, whole ? g.font : `bold 9px ${FONT}`);
+      this.text(whole ? lane.name : lane.lease.client ?? lane.lease.id, x, lane.y + 13, bad ? this.c.bad : this.c.fg, whole ? g.font : `bold 9px ${FONT}`);
       if (lane.kind === 'member') {
         const { offset, ppm } = lane.member, hours = offset / SECOND / 3600;
         this.text(`clock +${hours >= 48 ? Math.round(hours / 24) + ' d' : hours.toFixed(1) + ' h'}${ppm ? `, ${ppm} ppm` : ''}`, 9, lane.y + 30, this.c.dim, small);
@@ -445,6 +470,7 @@ class View {
       } else if (lane.kind === 'lease') {
         const ttl = lane.lease.ttl;
         if (bad) this.text('in the violation', 9, lane.y + 29, this.c.bad, small);
+        else if (lane.lease.client) this.text(`ID …${lane.lease.id.slice(-6)}`, 9, lane.y + 29, this.c.dim, small);
         this.text(ttl == null ? 'never granted' : `ttl ${ttl / SECOND < 1e8 ? ttl / SECOND + ' s' : 'maximum'}`, 9, lane.y + 44, this.c.dim, small);
         this.text('time left ↑', 9, lane.y + lane.height - 34, this.c.dim, small); this.text('exists on member', 9, lane.y + lane.height - 14, this.c.dim, small);
       } else if (lane.kind === 'disk') {

@@ -6,7 +6,7 @@ const SECOND = 1e9;
 const seconds = (t) => (Math.trunc(t / 1e6) / 1e3).toFixed(3);
 
 // Kinds that a reader looks for only when the rest has said where.
-const INSIDE = new Set(['in', 'out', 'confirm', 'send', 'recv', 'drop', 'disk', 'due', 'bin', 'fault', 'agreed']);
+const INSIDE = new Set(['in', 'out', 'confirm', 'send', 'recv', 'drop', 'disk', 'due', 'bin', 'fault', 'agreed', 'hold']);
 
 // The lines that pack.rs has packed: shapes of lines, the shape of each line, and a column for each place of a
 // number in a shape, which keeps how much it changes.
@@ -65,7 +65,7 @@ function readModel(events) {
   const header = events.shift();
   const model = {
     header, events, end: Math.max(header.duration, events.length ? events[events.length - 1].t : 0),
-    members: new Map(), leases: new Map(), clients: new Map(), world: { bars: [], notes: [] },
+    members: new Map(), leases: new Map(), clients: new Map(), locks: new Map(), world: { bars: [], notes: [] },
     messages: [], violations: [], bins: [],
   };
   for (const m of header.members) {
@@ -95,6 +95,9 @@ const lease = (model, id) => {
   return model.leases.get(key);
 };
 
+// A generated ID has up to 19 digits, so its lease is named after the client that asked for it.
+const leaseName = (of) => of.client ? `${of.client}'s lease` : `lease ${of.id}`;
+
 // Puts an event where it is drawn.
 function take(model, e) {
   const { k, m } = e, member = m && model.members.get(m);
@@ -114,7 +117,10 @@ function take(model, e) {
       if (call) {
         call.to = e.t; call.told = e;
         call.outcome = e.k === 'gave-up' ? 'gave up' : e.ok ? 'ok' : e.why === 'unknown' ? 'unknown' : 'refused';
-        if (call.ask.lease == null && e.lease != null) lease(model, e.lease).calls.push(call);
+        if (call.ask.lease == null && e.lease != null) {
+          lease(model, e.lease).calls.push(call);
+          if (e.ok && call.op.startsWith('grant')) lease(model, e.lease).client = call.ask.by;
+        }
       }
       if (e.until != null) { const l = lease(model, e.lease); l.told.push([e.t, +e.until]); l.ttl ??= e.ttl * 1e6; }
       break;
@@ -184,6 +190,13 @@ function take(model, e) {
       if (!model.clients.has(e.by)) model.clients.set(e.by, []);
       model.clients.get(e.by).push(e);
       break;
+    case 'hold': {
+      if (!model.locks.has(e.lock)) model.locks.set(e.lock, []);
+      const holds = model.locks.get(e.lock);
+      if (e.held) holds.push({ from: e.t, to: model.end, e });
+      else holds.findLast((hold) => hold.e.token === e.token).to = e.t;
+      break;
+    }
     case 'bin': model.bins.push(e); break;
   }
 }
@@ -260,6 +273,7 @@ function words(e) {
     case 'fault': return `fault ${e.what} injected${e.until ? ' until ' + seconds(+e.until) : e.lasts ? ' indefinitely' : ''}`;
     case 'over': return e.w ?? (e.why === 'never' ? 'a fault never ends' : `a fault is over (${e.why})`);
     case 'agreed': return `the log commits #${e.index}: ${e.op}${e.leases.length ? ' lease ' + e.leases.join(', ') : ''}: ${e.effect === 'fenced' ? 'of an earlier term, so it must have no effect' : e.effect}`;
+    case 'hold': return `${e.by} ${e.held ? 'holds' : 'no longer holds'} ${e.lock} with token ${e.token}`;
     case 'send': return `sends member ${e.to} a message`;
     case 'drop': return `a message is lost (${e.why})`;
     case 'clock': return `its clock reads ${seconds(+e.shown)} s, ${e.ppm} ppm`;

@@ -25,7 +25,7 @@ class Page {
     const add = $('add-lane');
     add.append(new Option('+ lane of a lease', ''));
     for (const id of [...this.model.leases.keys()].slice(0, 2000)) add.append(new Option(`lease ${id}`, id));
-    $('legend').innerHTML = '<span><b>▬</b> primary</span><span><b>╱╱</b> fault, or a leader that is not promoted</span><span><b>saw tooth</b> time left, as that primary sees it</span><span><b>┄┄</b> as guaranteed to the client</span><span><b>●</b> ok <b>○</b> rejected <b>?</b> unknown <b>×</b> timed out</span><span><b>▼</b> found expired</span><span><b>◆</b> event <b>✕</b> down</span><span><b>▮</b> write <b>▯</b> lost</span><span><b>?</b> keys</span>';
+    $('legend').innerHTML = '<span><b>▬</b> primary, or holder of a lock</span><span><b>╱╱</b> fault, or a leader that is not promoted</span><span><b>saw tooth</b> time left, as that primary sees it</span><span><b>┄┄</b> as guaranteed to the client</span><span><b>●</b> ok <b>○</b> rejected <b>?</b> unknown <b>×</b> timed out</span><span><b>▼</b> found expired</span><span><b>◆</b> event <b>✕</b> down</span><span><b>▮</b> write <b>▯</b> lost</span><span><b>?</b> keys</span>';
   }
 
   tellStory() {

@@ -75,11 +75,12 @@ fn config(file: &file::Config, default: &Config) -> Config {
 impl Checker {
     pub(super) fn configs(
         &self,
+        defaults: Config,
         all: &file::Config,
         members: &[file::Member],
     ) -> Result<Configs, Diagnostic> {
         // Nothing observable depends on the hash key, but a simulation must not use system randomness.
-        let all = config(all, &Config::default().with_hash_key(0));
+        let all = config(all, &defaults.with_hash_key(0));
         let mut own = BTreeMap::new();
         for file::Member { number, config: file } in members {
             let member = self.member(number)?;

@@ -18,6 +18,7 @@ use crate::scenario::client_fault::ClientWindow;
 use crate::scenario::recipe::{CLIENTS, Recipe};
 use crate::world::parts::agenda::{ClientDue, Due};
 use crate::world::parts::calls::Caller;
+use crate::world::parts::guarantees::Renewer;
 use crate::world::{ClientTask, HostAction, World};
 
 impl World {
@@ -225,6 +226,10 @@ impl World {
     ) {
         if self.clients[client].end(is_crash) {
             self.clients.locks.remove(client);
+            self.client_drops_guards(client, None);
+            if let Some(guarantees) = &mut self.expectations.guarantees {
+                guarantees.remove(Renewer::Client(client));
+            }
             self.recipe_event(client, &RecipeEvent::Exited);
             self.push_task(ClientTask::Kill(client));
             if let Some(delay) = restart_after {

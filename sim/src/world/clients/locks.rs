@@ -8,6 +8,8 @@ use lessor::{Item, LogIndex};
 pub(crate) struct Locks {
     /// The client that last acquired each lock, with its token unless it has released the lock.
     holders: BTreeMap<Item, (usize, Option<LogIndex>)>,
+    /// The guards that clients have, by lock and token. A client that has not learnt of its loss still has one.
+    guards: BTreeMap<(Item, LogIndex), usize>,
     /// The waiting clients with their locks, oldest wait first.
     waits: Vec<(usize, Item)>,
 }
@@ -49,6 +51,31 @@ impl Locks {
     pub(crate) fn remove(&mut self, client: usize) {
         self.waits.retain(|(waiter, _)| *waiter != client);
         self.holders.values_mut().filter(|it| it.0 == client).for_each(|it| it.1 = None);
+    }
+
+    pub(super) fn add_guard(&mut self, client: usize, lock: &Item, token: LogIndex) {
+        self.guards.insert((lock.clone(), token), client);
+    }
+
+    /// Removes a client's guard with this token, or all of its guards. Returns their locks and tokens.
+    pub(super) fn take_guards(
+        &mut self,
+        client: usize,
+        token: Option<LogIndex>,
+    ) -> Vec<(Item, LogIndex)> {
+        let is_taken = |(_, own): &(Item, LogIndex), of: &mut usize| {
+            *of == client && token.is_none_or(|token| token == *own)
+        };
+        self.guards.extract_if(.., is_taken).map(|(guard, _)| guard).collect()
+    }
+
+    /// Whether a client believes that it holds a lock.
+    pub(super) fn has_guard(&self, client: usize, lock: &Item) -> bool {
+        self.guards.iter().any(|((name, _), of)| *of == client && name == lock)
+    }
+
+    pub(super) fn was_acquired(&self, lock: &Item) -> bool {
+        self.holders.contains_key(lock)
     }
 
     pub(crate) fn waits(&self) -> impl Iterator<Item = Wait<'_>> {

@@ -281,6 +281,16 @@ impl Clients {
         }
     }
 
+    /// The names of the clients that believe that they hold a lock.
+    pub(crate) fn holders_of(&self, lock: &Item) -> Vec<&str> {
+        let holders = (0..self.all.len()).filter(|client| self.locks.has_guard(*client, lock));
+        holders.map(|client| self.name(client)).collect()
+    }
+
+    pub(crate) fn was_acquired(&self, lock: &Item) -> bool {
+        self.locks.was_acquired(lock)
+    }
+
     /// The clients whose held calls this client's call has now overtaken.
     pub(crate) fn take_overtaken(&mut self, client: usize) -> impl Iterator<Item = usize> {
         let all = self.all.iter_mut().enumerate();

@@ -58,10 +58,39 @@ impl World {
         self.client_reaches(client, ClientWindow::Acquire);
     }
 
+    /// Records that a client has got the guard of a lock or a leadership.
+    pub(crate) fn client_gets_guard(&mut self, client: usize, lock: &Item, token: LogIndex) {
+        // A process that is killed within a poll runs on until it yields.
+        if self.clients[client].is_up() {
+            self.clients.locks.add_guard(client, lock, token);
+            self.note_hold(client, lock, token, true);
+            // The previous holder may learn of its loss within this instant.
+            self.watch_expectations();
+        }
+    }
+
+    /// Records that a client has given up the guard with this token, or all of its guards.
+    pub(super) fn client_drops_guards(&mut self, client: usize, token: Option<LogIndex>) {
+        for (lock, token) in self.clients.locks.take_guards(client, token) {
+            self.note_hold(client, &lock, token, false);
+        }
+    }
+
+    fn note_hold(&mut self, client: usize, lock: &Item, token: LogIndex, held: bool) {
+        if !self.has_ended()
+            && let Some(events) = self.observers.events_mut()
+        {
+            events.hold(self.run.now(), self.clients.name(client), lock, token, held);
+        }
+    }
+
     /// Records that a client releases the lock that it holds with this token or, without a token, stops waiting for it.
     pub(crate) fn client_leaves(&mut self, client: usize, lock: &Item, token: Option<LogIndex>) {
         match token {
-            Some(token) => self.clients.locks.release(lock, token),
+            Some(token) => {
+                self.clients.locks.release(lock, token);
+                self.client_drops_guards(client, Some(token));
+            }
             None => self.clients.locks.end_wait(client, lock),
         }
         if self.clients.are_of_user() {

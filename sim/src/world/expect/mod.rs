@@ -1,104 +1,135 @@
-//! Checks a scenario's expectations.
+//! Checks a scenario's expectations, and records when their conditions became true.
 
 use std::cmp::Ordering;
-use std::fmt::Display;
+use std::time::Duration;
 
-use lessor::{LeaseId, MemberId, Request, RequestError, Response};
+use lessor::{Request, RequestError, Response};
 
 use super::World;
 use super::parts::calls::Caller;
+use super::parts::expectations::{Availability, Stage};
 use super::parts::roles::Vacant;
 use crate::judge::{Kind, Subject, Topic};
 use crate::model::text;
-use crate::record::fulfilment::{Actual, Miss};
+use crate::record::fulfilment::{Actual, Miss, Service};
 use crate::scenario::variables::Selector;
-use crate::scenario::{AnswerKind, AtMoment, Expectation, ScriptExpect, Span};
+use crate::scenario::{AnswerKind, Condition, ScriptExpect};
+
+mod state;
+mod wording;
+
+/// A step of the executor takes less, so a longer gap means that every task has run and the state has settled.
+const IDLE_GAP: Duration = Duration::from_micros(1);
 
 impl World {
-    pub(super) fn check_expectation_at(&mut self, position: usize) {
-        let ScriptExpect { line, what, variables, is_other } =
-            self.scenario.expects[position].clone();
-        let Expectation::At { mut member, mut what, .. } = what else { return };
-        let named = if let AtMoment::Primary(primary) = &mut what { primary } else { &mut member };
-        match self.resolve_members(&variables, named.iter_mut().collect()) {
-            Ok(()) => {}
-            // The step that gives the name had no effect, so there is nothing to compare with.
-            Err(why @ Vacant(Selector::Name(_))) => {
-                return self
-                    .faults
-                    .outcomes
-                    .report_other(format!("line {line}: the expectation was not checked: {why}"));
-            }
-            Err(why) => {
-                return self.record_expectation(
-                    position,
-                    &what,
-                    Some(Actual::Absent),
-                    why.to_string(),
-                );
-            }
+    /// Reads the conditions in the states that last until `next`. It sets no timer, and so does not change the run.
+    pub(super) fn watch_until(&mut self, next: Duration) {
+        if next > self.now() + IDLE_GAP {
+            self.watch_expectations();
         }
-        let primary = self.members().find(|member| self.observers.oracle().is_primary(*member));
-        let member = member.or(self.log.leader()).or(primary).unwrap_or(MemberId(1));
-        let oracle = self.observers.oracle();
-        let state = oracle.stored(member);
-        let lease = |id: &LeaseId| state.and_then(|state| state.leases.get(id));
-        let of_lease = |id| lease(id).map_or(self.absence_of(*id), |_| Actual::Different);
-        let (met, actual, found) = match &what {
-            AtMoment::Remaining { lease, .. } => {
-                let request = Request::Lookup { id: *lease };
-                return self.send_request(Caller::Expect(position), Some(member), request, false);
-            }
-            AtMoment::Present(id, present) => {
-                let found = format!("lease {id} is {}", presence(lease(id).is_some()));
-                (lease(id).is_some() == *present, of_lease(id), found)
-            }
-            AtMoment::Items(id, items) => {
-                let held: Vec<_> = lease(id).iter().flat_map(|l| l.items.iter().cloned()).collect();
-                (held == *items, of_lease(id), format!("lease {id} holds {}", text::keys(&held)))
-            }
-            AtMoment::Holder(item, holder) => {
-                let found = state.and_then(|state| state.holders.get(item)).copied();
-                let absence = holder.map_or(Actual::Absent, |id| self.absence_of(id));
-                let words = format!("{item} is held by {}", one_or_no("lease", found));
-                (found == *holder, found.map_or(absence, |_| Actual::Different), words)
-            }
-            AtMoment::Primary(named) => {
-                // A deposed primary that is cut off still believes that it leads, so ask the log.
-                let found = if is_other { self.holders().primary } else { self.primary() };
-                let met =
-                    if is_other { found.is_some() && found != *named } else { found == *named };
-                let words = format!("{} is primary", one_or_no("member", found));
-                (met, found.map_or(Actual::Absent, |_| Actual::Different), words)
-            }
-            AtMoment::Leases(count) => {
-                let found = state.map_or(0, |state| state.leases.len());
-                let have_expired = found < *count && found + oracle.expired().len() >= *count;
-                let actual =
-                    if have_expired { Actual::Expired } else { Actual::Amount(found.cmp(count)) };
-                (found == *count, actual, format!("there are {found} leases"))
-            }
-        };
-        self.record_expectation(position, &what, (!met).then_some(actual), found);
+        while let Some(at) =
+            self.expectations.guarantees.as_mut().and_then(|it| it.poll_lapse(next))
+        {
+            self.run.set_now(at);
+            self.watch_expectations();
+        }
     }
 
-    fn absence_of(&self, lease: LeaseId) -> Actual {
-        if self.observers.oracle().expired().contains_key(&lease) {
-            Actual::Expired
-        } else {
-            Actual::Absent
+    pub(super) fn watch_expectations(&mut self) {
+        if !self.expectations.is_watching || self.has_ended() {
+            return;
         }
+        self.watch_quorum();
+        for number in 0..self.expectations.all().len() {
+            if self.expectations[number].is_watched() {
+                self.watch(number);
+            }
+        }
+    }
+
+    fn watch(&mut self, number: usize) {
+        let ScriptExpect { member, ref condition, ref variables, .. } =
+            self.expectations[number].expect;
+        let mismatch = match member.and_then(|member| variables.selector(member)) {
+            None => self.mismatch(condition, member),
+            Some(Selector::Role(..)) => self.mismatch(condition, None),
+            Some(Selector::Name(name)) => match self.roles.named(name) {
+                None => Some(Actual::Absent),
+                named => self.mismatch(condition, named),
+            },
+        };
+        match (self.expectations[number].stage, mismatch) {
+            (Stage::Due, Some(actual)) => {
+                self.record_result(number, Some(actual), self.found(condition, member))
+            }
+            (Stage::Overdue, None) => self.expectations[number].stage = Stage::Done,
+            _ => {}
+        }
+        let tracked = &mut self.expectations[number];
+        tracked.was_false |= mismatch.is_some();
+        tracked.true_since =
+            mismatch.is_none().then(|| tracked.true_since.unwrap_or(self.run.now()));
+    }
+
+    /// Checks an expectation at its instant, or begins its period.
+    pub(super) fn begin_expectation(&mut self, number: usize) {
+        let ScriptExpect { to, mut member, condition, variables, .. } =
+            self.expectations[number].expect.clone();
+        match self.resolve_members(&variables, member.iter_mut().collect()) {
+            Ok(()) => {}
+            // The step that gives the name had no effect, so there is nothing to compare with.
+            Err(why @ Vacant(Selector::Name(_))) => return self.skip(number, &why.to_string()),
+            Err(why) => return self.record_result(number, Some(Actual::Absent), why.to_string()),
+        }
+        self.expectations[number].expect.member = member;
+        self.expectations[number].stage = Stage::Due;
+        if let Condition::Remaining { lease: id, .. } = condition {
+            let to = member.or(self.default_member());
+            self.send_request(Caller::Expect(number), to, Request::Lookup { id }, false);
+        } else if to.is_none() {
+            self.end_expectation(number);
+        } else {
+            self.watch_expectations();
+        }
+    }
+
+    /// Ends the instant or the period in which a condition on state must hold.
+    pub(super) fn end_expectation(&mut self, number: usize) {
+        self.watch_expectations();
+        if self.expectations[number].stage != Stage::Due {
+            return;
+        }
+        let ScriptExpect { member, ref condition, .. } = self.expectations[number].expect;
+        if matches!(condition, Condition::Lapsed(_)) && !self.guarantees().was_given() {
+            return self.skip(number, "no client has had a lease to renew");
+        }
+        self.record_result(number, self.mismatch(condition, member), self.found(condition, member));
+    }
+
+    fn skip(&mut self, number: usize, why: &str) {
+        let tracked = &mut self.expectations[number];
+        tracked.stage = Stage::Done;
+        tracked.true_since = None;
+        self.faults.outcomes.report_other(unchecked(&tracked.expect, why));
+    }
+
+    /// The report's lines for the expectations whose lookups have outlasted the scenario.
+    pub(super) fn unanswered_expectations(&self) -> impl Iterator<Item = String> {
+        let all = self.expectations.all().iter();
+        let pending = all.filter(|it| it.stage == Stage::Due && !self.expectations.is_watching);
+        pending.map(|it| unchecked(&it.expect, "its lookup was never answered"))
     }
 
     pub(super) fn check_remaining(
         &mut self,
-        position: usize,
+        number: usize,
         answer: &Result<Response, RequestError>,
     ) {
-        let Expectation::At { what, .. } = self.scenario.expects[position].what.clone() else {
-            return;
+        let Condition::Remaining { lease, at_least, at_most } =
+            self.expectations[number].expect.condition
+        else {
+            unreachable!("no other condition sends a request")
         };
-        let AtMoment::Remaining { lease, at_least, at_most } = what else { return };
         let failure = match answer {
             Ok(Response::Lookup(Some(status))) => {
                 out_of_bounds(status.remaining, at_least, at_most)
@@ -107,90 +138,123 @@ impl World {
             Err(_) => Some(Actual::Answer(AnswerKind::of(answer))),
         };
         let verb = if failure.is_some() { "a lookup gave: " } else { "" };
-        self.record_expectation(
-            position,
-            &what,
-            failure,
-            format!("{verb}{}", text::answer(answer)),
-        );
+        self.record_result(number, failure, format!("{verb}{}", text::answer(answer)));
     }
 
-    /// Records the result of an expectation. `what` is its condition, with the members resolved.
-    fn record_expectation(
-        &mut self,
-        position: usize,
-        what: &AtMoment,
-        failure: Option<Actual>,
-        found: String,
-    ) {
-        let expect = &self.scenario.expects[position];
-        let line = expect.line;
-        let lease = expect.what.lease();
-        let Some(actual) = failure else {
-            self.observers.fulfilment_mut().met.insert(line);
-            return self.emit(None, Kind::Expected { found: &found, met: true, line, lease });
-        };
-        let subjects = match what {
-            AtMoment::Holder(item, _) => vec![Subject::item(item)],
-            AtMoment::Primary(_) => vec![Subject::Topic(Topic::Role)],
-            AtMoment::Leases(_) => {
+    fn record_result(&mut self, number: usize, failure: Option<Actual>, mut found: String) {
+        self.expectations[number].stage = failure.map_or(Stage::Done, |_| Stage::Overdue);
+        if let Some(actual) = failure {
+            return self.miss(number, self.now(), actual, found);
+        }
+        let expect = &self.expectations[number].expect;
+        // A trace must not depend on the file's layout, and a campaign's summary not on what a seed draws.
+        let traced = self.caveat(&expect.condition, |step| self.steps.describe(step));
+        let caveat = traced.and_then(|traced| {
+            found += &format!(" ({traced})");
+            self.caveat(&expect.condition, |step| {
+                format!("the grant in {}", self.steps.location(step))
+            })
+        });
+        self.observers.fulfilment_mut().met.insert(expect.id(), caveat);
+        let lease = expect.condition.lease();
+        self.emit(None, Kind::Expected { found: &found, met: true, line: expect.line, lease });
+    }
+
+    fn miss(&mut self, number: usize, at: Duration, actual: Actual, found: String) {
+        let expect = &self.expectations[number].expect;
+        let mut lease = expect.condition.lease();
+        let subjects = match &expect.condition {
+            Condition::Holder(item, _) => vec![Subject::item(item)],
+            Condition::Lock(lock, _) => vec![Subject::item(lock), Subject::Topic(Topic::Expiry)],
+            Condition::Primary | Condition::OtherPrimary => vec![Subject::Topic(Topic::Role)],
+            Condition::Lapsed(_) => {
+                lease = self.guarantees().first_lapse().map(|lapse| lapse.lease);
+                vec![Subject::Topic(Topic::Role)]
+            }
+            Condition::Leases(_) => {
                 // The history of one expired lease shows why it was not renewed.
                 let expired = self.observers.oracle().expired().iter().max_by_key(|(_, at)| **at);
                 let example = expired.filter(|_| actual == Actual::Expired);
                 let topics = [Topic::Entry, Topic::Expiry].map(Subject::Topic);
                 topics.into_iter().chain(example.map(|(id, _)| Subject::Lease(*id))).collect()
             }
-            AtMoment::Present(..) | AtMoment::Items(..) | AtMoment::Remaining { .. } => Vec::new(),
+            Condition::Expired { .. } => vec![Subject::Topic(Topic::Expiry)],
+            Condition::Present(..) | Condition::Items(..) | Condition::Remaining { .. } => {
+                Vec::new()
+            }
         };
-        let expected = describe(what, expect.is_other);
-        self.record_miss(Miss { line, at: self.now(), lease, expected, found, actual }, subjects);
+        let expected = wording::wanted(expect);
+        let service = self.service();
+        let miss = Miss {
+            id: expect.id(),
+            line: expect.line,
+            at,
+            lease,
+            expected,
+            found,
+            actual,
+            service,
+        };
+        self.record_miss(miss, subjects);
     }
 
     /// Compares a step's final response with the one that it expects, if any.
     pub(super) fn check_answer(&mut self, step: usize) {
-        let Some((line, expected, answer)) = self.steps.take_answer(step) else { return };
+        let Some((id, expected, answer)) = self.steps.take_answer(step) else { return };
         if answer == expected {
-            self.observers.fulfilment_mut().met.insert(line);
+            self.observers.fulfilment_mut().met.insert(id, None);
             return;
         }
         let request = self.steps.request(step);
         let miss = Miss {
-            line,
+            id,
+            line: self.scenario.steps[step].line,
             at: self.now(),
             lease: request.lease(),
             expected: format!("the answer {}", expected.word()),
             found: format!("{request} was answered {}", answer.word()),
             actual: Actual::Answer(answer),
+            service: self.service(),
         };
         self.record_miss(miss, vec![Subject::Topic(Topic::Response)]);
     }
 
     /// Checks the expected numbers of expired leases per interval.
-    fn check_expired(&mut self) {
-        for ScriptExpect { line, what, .. } in self.scenario.expects.clone() {
-            let Expectation::Expired { from, to, every, at_least, at_most } = what else {
-                continue;
-            };
-            self.observers.fulfilment_mut().met.insert(line);
-            let mut start = from;
-            while start < to {
-                let end = (start + every).min(to);
-                let expired = self.observers.oracle().expired().values();
-                let count = expired.filter(|at| (start..end).contains(*at)).count();
-                let count = u32::try_from(count).unwrap_or(u32::MAX);
-                if let Some(actual) = out_of_bounds(count, at_least, at_most) {
-                    let expected = format!("{} expiries", bounds(at_least, at_most));
-                    let found = format!(
-                        "{count} leases expired from {} to {}",
-                        text::span(start),
-                        text::span(end)
-                    );
-                    let miss = Miss { line, at: end, lease: None, expected, found, actual };
-                    self.observers.fulfilment_mut().met.remove(&line);
-                    self.record_miss(miss, vec![Subject::Topic(Topic::Expiry)]);
-                }
-                start = end;
+    fn check_expired(&mut self, number: usize) {
+        let expect = &self.expectations[number].expect;
+        let id = expect.id();
+        let ScriptExpect {
+            at: mut start,
+            to: Some(to),
+            condition: Condition::Expired { every, at_least, at_most },
+            ..
+        } = *expect
+        else {
+            return;
+        };
+        self.observers.fulfilment_mut().met.insert(id, None);
+        while start < to {
+            let end = (start + every).min(to);
+            let expired = self.observers.oracle().expired().values();
+            let count = expired.filter(|at| (start..end).contains(*at)).count();
+            let count = u32::try_from(count).unwrap_or(u32::MAX);
+            if let Some(actual) = out_of_bounds(count, at_least, at_most) {
+                let found = format!(
+                    "{count} leases expired from {} to {}",
+                    text::span(start),
+                    text::span(end)
+                );
+                self.observers.fulfilment_mut().met.remove(&id);
+                self.miss(number, end, actual, found);
             }
+            start = end;
+        }
+    }
+
+    fn service(&self) -> Service {
+        Service {
+            has_primary: self.running_primary().is_some_and(|primary| self.can_lead(primary)),
+            has_kept_quorum: self.expectations.availability == Availability::Kept,
         }
     }
 
@@ -205,7 +269,8 @@ impl World {
         for step in self.steps.unchecked_answers() {
             self.check_answer(step);
         }
-        self.check_expired();
+        (0..self.expectations.all().len()).for_each(|number| self.check_expired(number));
+        self.expectations.is_watching = false;
         if self.allows_faults()
             || self.scenario.ending.as_ref().is_none_or(|it| self.steps.has_fault_after(it.at))
         {
@@ -229,34 +294,8 @@ impl World {
     }
 }
 
-/// What a condition expects, as the object of "expected".
-fn describe(what: &AtMoment, is_other: bool) -> String {
-    match what {
-        AtMoment::Present(id, present) => format!("lease {id} to be {}", presence(*present)),
-        AtMoment::Remaining { lease, at_least, at_most } => {
-            format!("lease {lease} to have {} left", bounds(at_least.map(Span), at_most.map(Span)))
-        }
-        AtMoment::Items(id, items) => format!("lease {id} to hold {}", text::keys(items)),
-        AtMoment::Holder(item, holder) => format!("{} to hold {item}", one_or_no("lease", *holder)),
-        AtMoment::Primary(None) if is_other => "a primary".to_owned(),
-        AtMoment::Primary(Some(old)) if is_other => format!("a primary other than member {old}"),
-        AtMoment::Primary(primary) => format!("{} to be primary", one_or_no("member", *primary)),
-        AtMoment::Leases(count) => format!("{count} leases"),
-    }
-}
-
-fn presence(is_present: bool) -> &'static str {
-    if is_present { "present" } else { "absent" }
-}
-
-fn one_or_no(noun: &str, id: Option<impl Display>) -> String {
-    id.map_or_else(|| format!("no {noun}"), |id| format!("{noun} {id}"))
-}
-
-fn bounds<T: Display>(at_least: Option<T>, at_most: Option<T>) -> String {
-    let least = at_least.map(|least| format!("at least {least}"));
-    let most = at_most.map(|most| format!("at most {most}"));
-    Vec::from_iter(least.into_iter().chain(most)).join(" and ")
+fn unchecked(expect: &ScriptExpect, why: &str) -> String {
+    format!("line {}: the expectation was not checked: {why}", expect.line)
 }
 
 fn out_of_bounds<T: Ord + Copy>(

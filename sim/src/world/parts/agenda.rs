@@ -29,6 +29,8 @@ pub(crate) enum Due {
     FirstPrimary(Duration),
     Step(usize),
     Expect(usize),
+    /// The period of this expectation is over.
+    ExpectEnds(usize),
     HerdClient(usize),
     /// The request of a step goes to another member.
     Retry(usize),
@@ -54,7 +56,8 @@ pub(crate) enum Due {
     ReadBack,
     /// The audit checks what is pending.
     Audit,
-    Elect,
+    /// The election that was scheduled for this time.
+    Elect(Duration),
     Revive(MemberId),
     Client(ClientDue),
 }

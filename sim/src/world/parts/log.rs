@@ -17,8 +17,8 @@ pub(crate) struct Log {
     custom_random: ChaCha8Rng,
     /// Whether all members were up once, which starts the first election.
     is_bootstrapped: bool,
-    /// Whether an election is scheduled for the current lack of a leader.
-    awaits_election: bool,
+    /// The time of the election that is scheduled for the current lack of a leader.
+    election_at: Option<Duration>,
 }
 
 impl Log {
@@ -36,7 +36,7 @@ impl Log {
             election_random: Stream::Elections.of(seed),
             custom_random: Stream::Logs.of(seed),
             is_bootstrapped: false,
-            awaits_election: false,
+            election_at: None,
         }
     }
 
@@ -92,23 +92,29 @@ impl Log {
         self.modelled().map_or(Term(0), |raft| raft.begin_anew(applied))
     }
 
-    /// Returns the delay until the next election, unless one is scheduled or none is due yet.
+    /// Returns the time of the next election, unless one is scheduled or none is due yet.
     pub(crate) fn schedule_election(
         &mut self,
+        now: Duration,
         timeout: Duration,
         is_healed: bool,
     ) -> Option<Duration> {
-        if self.awaits_election || !(self.is_bootstrapped || is_healed) {
+        if self.election_at.is_some() || !(self.is_bootstrapped || is_healed) {
             return None;
         }
-        self.awaits_election = true;
         let jitter = self.draw(u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX));
-        Some(timeout + Duration::from_millis(jitter))
+        self.election_at = Some(now + timeout + Duration::from_millis(jitter));
+        self.election_at
     }
 
-    /// Clears the scheduled election, because it is being held or there is a leader again.
+    /// Cancels the scheduled election, because there is a leader again.
     pub(crate) fn clear_election(&mut self) {
-        self.awaits_election = false;
+        self.election_at = None;
+    }
+
+    /// Returns whether the election that was scheduled for this time is still to be held.
+    pub(crate) fn take_election(&mut self, at: Duration) -> bool {
+        self.election_at.take_if(|scheduled| *scheduled == at).is_some()
     }
 
     pub(crate) fn draw_candidate(

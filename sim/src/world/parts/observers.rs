@@ -209,6 +209,10 @@ impl Observers {
         self.add_logged(at, Some(member), mark);
     }
 
+    pub(crate) fn events_mut(&mut self) -> Option<&mut EventLog> {
+        self.events.as_deref_mut()
+    }
+
     pub(crate) fn logs_events(&self) -> bool {
         self.events.is_some()
     }

@@ -47,15 +47,26 @@ impl Roles {
         let mut chosen = BTreeMap::new();
         // The seed picks among the members that the step names in no other way, so those come first.
         let mut selectors = Vec::from_iter(variables.members.iter().enumerate());
-        selectors
-            .sort_by_key(|(_, it)| (it.is_ambiguous(), **it == Selector::Role(RoleFilter::Any)));
+        selectors.sort_by_key(|(_, it)| {
+            (it.is_ambiguous(), matches!(it, Selector::Role(RoleFilter::Any, _)))
+        });
         for (position, selector) in selectors {
+            let named = |name: &String| {
+                self.named(name).ok_or_else(|| Vacant(Selector::Name(name.clone())))
+            };
             let member = match selector {
-                Selector::Name(name) => self.names.get(name).copied(),
-                Selector::Role(RoleFilter::Leader) => holders.leader,
-                Selector::Role(RoleFilter::Primary) => holders.primary,
-                Selector::Role(RoleFilter::Follower) => self.pick(&holders.followers, &taken),
-                Selector::Role(RoleFilter::Any) => self.pick(&holders.running, &taken),
+                Selector::Name(name) => Some(named(name)?),
+                Selector::Role(role, excluded) => {
+                    let excluded: Vec<_> = excluded.iter().map(named).collect::<Result<_, _>>()?;
+                    let unavailable = [&taken[..], &excluded].concat();
+                    let member = match role {
+                        RoleFilter::Leader => holders.leader,
+                        RoleFilter::Primary => holders.primary,
+                        RoleFilter::Follower => self.pick(&holders.followers, &unavailable),
+                        RoleFilter::Any => self.pick(&holders.running, &unavailable),
+                    };
+                    member.filter(|member| !excluded.contains(member))
+                }
             };
             let member = member.ok_or_else(|| Vacant(selector.clone()))?;
             taken.push(member);
@@ -67,12 +78,16 @@ impl Roles {
         let mut names = variables.names.iter();
         let mut clauses = Vec::new();
         for (selector, member) in variables.members.iter().zip(chosen.into_values()) {
-            let name = if let Selector::Role(_) = selector { names.next() } else { None };
+            let name = if let Selector::Role(..) = selector { names.next() } else { None };
             self.names.extend(name.map(|name| (name.clone(), member)));
             let named = name.map(|name| format!(", named \"{name}\"")).unwrap_or_default();
             clauses.push(format!("{selector} is member {member}{named}"));
         }
         Ok(clauses.join("; "))
+    }
+
+    pub(crate) fn named(&self, name: &str) -> Option<MemberId> {
+        self.names.get(name).copied()
     }
 
     fn pick(&mut self, among: &[MemberId], taken: &[MemberId]) -> Option<MemberId> {
@@ -84,9 +99,12 @@ impl Roles {
 impl fmt::Display for Vacant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0 {
-            Selector::Role(RoleFilter::Any) => f.write_str("too few members run"),
-            Selector::Role(RoleFilter::Follower) => f.write_str("there are too few followers"),
-            Selector::Role(role) => write!(f, "there is no {role}"),
+            selector @ Selector::Role(_, excluded) if !excluded.is_empty() => {
+                write!(f, "no member matches {selector}")
+            }
+            Selector::Role(RoleFilter::Any, _) => f.write_str("too few members run"),
+            Selector::Role(RoleFilter::Follower, _) => f.write_str("there are too few followers"),
+            Selector::Role(role, _) => write!(f, "there is no {role}"),
             name @ Selector::Name(_) => write!(f, "no member was named {name}"),
         }
     }

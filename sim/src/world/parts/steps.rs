@@ -10,7 +10,7 @@ use crate::env::lessee::{self, Whom};
 use crate::env::rotation::Rotation;
 use crate::scenario::operation::Operation;
 use crate::scenario::variables::Variables;
-use crate::scenario::{AnswerKind, Fault, Injection, Instruction, Script, ScriptStep};
+use crate::scenario::{AnswerKind, ExpectId, Fault, Injection, Instruction, Script, ScriptStep};
 
 pub(crate) struct Steps {
     /// The scenario's steps, followed by those that injectors have added.
@@ -21,8 +21,10 @@ pub(crate) struct Steps {
     pending: usize,
     /// The steps whose downtime begins when their member's process exits.
     downtimes: Vec<(MemberId, usize)>,
-    /// The last response to each request whose expected answer is still to be checked.
+    /// The last response to each request that was sent.
     answers: BTreeMap<usize, AnswerKind>,
+    /// The requests whose expected answers are still to be checked.
+    unchecked: BTreeSet<usize>,
     /// The requests that have a timeout, and are retried until they are served.
     retries: BTreeMap<usize, Retry>,
 }
@@ -46,11 +48,17 @@ impl Steps {
     pub(crate) fn new(scenario: &Script) -> Self {
         let all = scenario.steps.clone();
         let original = scenario.steps.len();
-        let expects = |step: &usize| {
-            matches!(all[*step].action, Instruction::Request { expected: Some(_), .. })
-        };
-        let answers = (0..original).filter(expects).map(|step| (step, AnswerKind::None)).collect();
-        Self { all, original, pending: 0, downtimes: Vec::new(), answers, retries: BTreeMap::new() }
+        let expects = |step: &usize| all[*step].answer_id().is_some();
+        let unchecked = (0..original).filter(expects).collect();
+        Self {
+            all,
+            original,
+            pending: 0,
+            downtimes: Vec::new(),
+            answers: BTreeMap::new(),
+            unchecked,
+            retries: BTreeMap::new(),
+        }
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -116,6 +124,7 @@ impl Steps {
             Instruction::Operation(operation) => Task::Operation(operation.clone()),
             Instruction::Inject(injection) => Task::Inject(injection.clone()),
             Instruction::Request { member, timeout, .. } => {
+                self.answers.insert(step, AnswerKind::None);
                 if timeout.is_some() {
                     let target = member.map_or(Whom::Leader, Whom::Member);
                     self.retries
@@ -173,14 +182,25 @@ impl Steps {
 
     /// The steps whose expected answers are still to be checked.
     pub(crate) fn unchecked_answers(&self) -> Vec<usize> {
-        self.answers.keys().copied().collect()
+        self.unchecked.iter().copied().collect()
     }
 
-    /// Returns a step's line, and its expected and last answer, if they are still to be compared.
-    pub(crate) fn take_answer(&mut self, step: usize) -> Option<(usize, AnswerKind, AnswerKind)> {
-        let last = self.answers.remove(&step)?;
+    /// Returns a step's expected and last answer, if they are still to be compared.
+    pub(crate) fn take_answer(
+        &mut self,
+        step: usize,
+    ) -> Option<(ExpectId, AnswerKind, AnswerKind)> {
+        self.unchecked.take(&step)?;
+        let last = self.answers.get(&step).copied().unwrap_or(AnswerKind::None);
         let Instruction::Request { expected, .. } = self.all[step].action else { no_request() };
-        Some((self.all[step].line, expected?, last))
+        Some((self.all[step].answer_id()?, expected?, last))
+    }
+
+    /// The last step that has tried to grant a lease, with its answer.
+    pub(crate) fn answer_to_grant(&self, lease: LeaseId) -> Option<(usize, AnswerKind)> {
+        let grants =
+            |step| matches!(self.request(step), Request::Grant { id, .. } if id == Some(lease));
+        self.answers.iter().rfind(|(step, _)| grants(**step)).map(|(step, answer)| (*step, *answer))
     }
 
     /// The variables and the action of a step that has placeholders.

@@ -28,7 +28,7 @@ struct Held<'a> {
 
 impl Worker {
     pub(super) async fn lock(&self, recipe: &Recipe) -> Result<(), Interrupted> {
-        let session = &self.session().await?;
+        let session = &self.session(recipe).await?;
         let queue = Queue { is_election: false, name: recipe.name().into() };
         let is_try = recipe.op == Op::TryLock;
         let method = if is_try { Method::TryLock } else { Method::Lock };
@@ -45,7 +45,7 @@ impl Worker {
     }
 
     pub(super) async fn campaign(&self, recipe: &Recipe) -> Result<(), Interrupted> {
-        let session = &self.session().await?;
+        let session = &self.session(recipe).await?;
         let queue = Queue { is_election: true, name: recipe.name().into() };
         let mut observer = None;
         if recipe.observe == Some(true) {

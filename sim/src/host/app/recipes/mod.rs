@@ -78,9 +78,9 @@ impl Worker {
             Op::Observe => self.observe(recipe).await,
             Op::Watch | Op::WatchPrefix => self.watch(recipe).await,
             Op::Open => self.session_for(recipe).await.map(drop),
-            Op::Close => self.close(&self.session().await?, recipe).await,
+            Op::Close => self.close(&self.session(recipe).await?, recipe).await,
             Op::Evict => {
-                self.with_probes(self.evict(&self.session().await?, None)).await;
+                self.with_probes(self.evict(&self.session(recipe).await?, None)).await;
                 Ok(())
             }
             Op::Stop => unreachable!("the main task stops the handle"),

@@ -1,7 +1,6 @@
 //! A process's session, which its operations share.
 
 use std::cell::Cell;
-use std::time::Duration;
 
 use lessor::Ttl;
 use lessor::concurrency::{Mutex, Session};
@@ -9,7 +8,7 @@ use lessor::concurrency::{Mutex, Session};
 use super::{Interrupted, Worker};
 use crate::model::queue::Queue;
 use crate::model::recipe::{Method, Outcome};
-use crate::scenario::recipe::{Op, Recipe};
+use crate::scenario::recipe::{DEFAULT_TTL, Op, Recipe};
 
 #[derive(Default)]
 pub(super) struct Sessions {
@@ -20,9 +19,9 @@ pub(super) struct Sessions {
 }
 
 impl Worker {
-    /// The current session, or a new one if that has ended.
-    pub(super) async fn session(&self) -> Result<Session, Interrupted> {
-        self.session_for(&Recipe::default()).await
+    /// The current session, or a new one with the operation's TTL if that has ended.
+    pub(super) async fn session(&self, recipe: &Recipe) -> Result<Session, Interrupted> {
+        self.session_for(&Recipe { ttl: recipe.ttl, ..Recipe::default() }).await
     }
 
     /// As [`session`](Self::session), but an `open` operation always gets a new one.
@@ -77,5 +76,3 @@ impl Worker {
         Ok(())
     }
 }
-
-const DEFAULT_TTL: Duration = Duration::from_secs(10);

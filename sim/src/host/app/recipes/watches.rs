@@ -29,7 +29,7 @@ impl Observer<'_> {
 impl Worker {
     pub(super) async fn leader(&self, recipe: &Recipe) -> Result<(), Interrupted> {
         let queue = Queue { is_election: true, name: recipe.name().into() };
-        self.read_leader(&self.session().await?, &queue, recipe).await
+        self.read_leader(&self.session(recipe).await?, &queue, recipe).await
     }
 
     pub(super) async fn read_leader(
@@ -60,7 +60,7 @@ impl Worker {
         let queue = Queue { is_election: true, name: recipe.name().into() };
         // The observation outlives the session.
         let mut observer = {
-            let session = self.session().await?;
+            let session = self.session(recipe).await?;
             self.observer(&session, &queue, recipe).await?
         };
         let follow = self.follow(recipe, async || observer.recv().await.map(drop));
@@ -101,7 +101,7 @@ impl Worker {
         mut watch: Watch,
         sentinel: &Item,
     ) -> Result<(), Interrupted> {
-        let session = self.session().await?;
+        let session = self.session(&Recipe::default()).await?;
         // The attach changes nothing if the session already holds the item, but then the detach does.
         let change = async {
             let handle = &self.handle;

@@ -1,0 +1,143 @@
+//! Reads the state that a condition is about.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use lessor::{Instant, LeaseId, MemberId};
+
+use crate::model::State;
+use crate::record::fulfilment::Actual;
+use crate::scenario::{Condition, LockHolders, RAFT_ELECTION_TIMEOUT};
+use crate::world::World;
+use crate::world::parts::expectations::Availability;
+use crate::world::parts::guarantees::{Guarantees, Renewer};
+
+impl World {
+    /// How a condition on state is false; `None` if it is true.
+    pub(super) fn mismatch(
+        &self,
+        condition: &Condition,
+        member: Option<MemberId>,
+    ) -> Option<Actual> {
+        let lease = |id: &LeaseId| self.store_of(member)?.leases.get(id);
+        let of_lease = |id| lease(id).map_or_else(|| self.absence_of(*id), |_| Actual::Different);
+        match condition {
+            Condition::Present(id, present) => {
+                (lease(id).is_some() != *present).then(|| of_lease(id))
+            }
+            Condition::Items(id, items) => {
+                lease(id).is_none_or(|lease| lease.items.iter().ne(items)).then(|| of_lease(id))
+            }
+            Condition::Holder(item, holder) => {
+                match self.store_of(member).and_then(|state| state.holders.get(item)) {
+                    Some(found) => (Some(*found) != *holder).then_some(Actual::Different),
+                    None => holder.map(|id| self.absence_of(id)),
+                }
+            }
+            Condition::Leases(count) => {
+                let found = self.store_of(member).map_or(0, |state| state.leases.len());
+                let have_expired =
+                    found < *count && found + self.observers.oracle().expired().len() >= *count;
+                let actual =
+                    if have_expired { Actual::Expired } else { Actual::Amount(found.cmp(count)) };
+                (found != *count).then_some(actual)
+            }
+            Condition::Primary => match self.acting_primary() {
+                None => member.map(|_| Actual::Absent),
+                found => (found != member).then_some(Actual::Different),
+            },
+            Condition::OtherPrimary => match self.acting_primary() {
+                None => Some(Actual::Absent),
+                found => (found == member).then_some(Actual::Different),
+            },
+            Condition::Lock(lock, expected) => {
+                let found = self.clients.holders_of(lock);
+                let is_met = match expected {
+                    LockHolders::None => found.is_empty(),
+                    LockHolders::Any => !found.is_empty(),
+                    LockHolders::Only(client) => found == [client],
+                    LockHolders::AtMost(most) => found.len() <= *most,
+                };
+                (!is_met).then_some(Actual::Amount(found.len().cmp(&1)))
+            }
+            Condition::Lapsed(count) => {
+                let found = self.guarantees().lapsed_clients();
+                (found != *count).then_some(Actual::Amount(found.cmp(count)))
+            }
+            Condition::Remaining { .. } | Condition::Expired { .. } => {
+                unreachable!("the condition is not on state")
+            }
+        }
+    }
+
+    pub(super) fn absence_of(&self, lease: LeaseId) -> Actual {
+        if self.observers.oracle().expired().contains_key(&lease) {
+            Actual::Expired
+        } else {
+            Actual::Absent
+        }
+    }
+
+    /// The state that a member has handed to its store.
+    pub(super) fn store_of(&self, member: Option<MemberId>) -> Option<&State> {
+        self.observers.oracle().stored(member.or_else(|| self.default_member())?)
+    }
+
+    /// The leader, or else the most advanced member, among the running ones if there are any.
+    pub(super) fn default_member(&self) -> Option<MemberId> {
+        let rank = |member: &MemberId| {
+            let applied = self.observers.oracle().stored(*member).map(|state| state.applied);
+            (self.machines.is_up(*member), applied, Reverse(*member))
+        };
+        self.running_leader().or_else(|| self.machines.members().max_by_key(rank))
+    }
+
+    /// The primary, as on Raft, where a leader without a quorum steps down after an election timeout. On the modelled
+    /// log it stays, so that faults and requests can be aimed at it.
+    pub(super) fn acting_primary(&self) -> Option<MemberId> {
+        let timeout = self.scenario.upkeep.election_timeout.unwrap_or(RAFT_ELECTION_TIMEOUT);
+        let is_stale = self.log.is_modelled()
+            && self.expectations.quorum_lost_at.is_some_and(|at| self.now() >= at + timeout);
+        self.running_primary().filter(|_| !is_stale)
+    }
+
+    pub(super) fn watch_quorum(&mut self) {
+        let leader = self.running_leader();
+        let is_led = leader.is_some_and(|leader| self.can_lead(leader));
+        // A paused leader cannot step down.
+        let is_cut_off =
+            !is_led && leader.is_some_and(|leader| self.machines.process(leader).is_responsive());
+        let lost_at = self.expectations.quorum_lost_at.unwrap_or(self.now());
+        self.expectations.quorum_lost_at = is_cut_off.then_some(lost_at);
+        let can_elect = || self.elects() && self.machines.members().any(|it| self.can_lead(it));
+        self.expectations.availability = match self.expectations.availability {
+            Availability::Starting if is_led => Availability::Kept,
+            Availability::Kept if !is_led && !can_elect() => Availability::Lost,
+            same @ (Availability::Starting | Availability::Kept | Availability::Lost) => same,
+        };
+    }
+
+    pub(super) fn guarantees(&self) -> &Guarantees {
+        self.expectations.guarantees.as_ref().expect("an expectation asks for lapses")
+    }
+
+    /// Records until when, on its own clock, a client may rely on a lease; `None` if it stops renewing.
+    pub(crate) fn client_relies(&mut self, client: usize, lease: LeaseId, until: Option<Instant>) {
+        let Some(guarantees) = &mut self.expectations.guarantees else { return };
+        let now = self.run.now();
+        let clock = self.clients[client].clock();
+        guarantees.set(Renewer::Client(client), lease, until.map(|it| now + clock.until(now, it)));
+    }
+
+    /// The same for a herd's client, which has no deadline while its guard keeps one.
+    pub(in crate::world) fn herd_client_relies(&mut self, number: usize, until: Option<Instant>) {
+        let Some(guarantees) = &mut self.expectations.guarantees else { return };
+        let now = self.run.now();
+        let client = self.herds.client(number);
+        if client.renews() {
+            let end = until.map(|until| now + client.clock().until(now, until));
+            let is_noticed = |end: &Duration| !client.has_vanished(*end);
+            guarantees.set(Renewer::Herd(number), client.lease(), end.filter(is_noticed));
+        }
+    }
+}

@@ -1,0 +1,129 @@
+//! What an expectation wants and what it finds, in words.
+
+use std::fmt::Display;
+
+use lessor::{LeaseId, MemberId};
+
+use crate::model::text;
+use crate::scenario::{Condition, LockHolders, ScriptExpect, Span};
+use crate::world::World;
+use crate::world::parts::guarantees::{Lapse, Renewer};
+
+impl World {
+    /// A clause that describes the state that a condition is about.
+    pub(super) fn found(&self, condition: &Condition, member: Option<MemberId>) -> String {
+        let state = self.store_of(member);
+        let lease = |id: &LeaseId| state?.leases.get(id);
+        match condition {
+            Condition::Present(id, _) => format!("lease {id} is {}", presence(lease(id).is_some())),
+            Condition::Items(id, _) => match lease(id) {
+                Some(lease) => {
+                    format!("lease {id} holds {}", text::keys(&Vec::from_iter(lease.items.clone())))
+                }
+                None => format!("lease {id} is absent"),
+            },
+            Condition::Holder(item, _) => {
+                let holder = state.and_then(|state| state.holders.get(item));
+                format!("{item} is held by {}", one_or_no("lease", holder))
+            }
+            Condition::Leases(_) => {
+                format!("there are {} leases", state.map_or(0, |state| state.leases.len()))
+            }
+            Condition::Primary | Condition::OtherPrimary => {
+                format!("{} is primary", one_or_no("member", self.acting_primary()))
+            }
+            Condition::Lock(lock, _) => match &self.clients.holders_of(lock)[..] {
+                [] => format!("no client holds {lock}"),
+                [client] => format!("{client} holds {lock}"),
+                clients => format!("{} hold {lock}", clients.join(" and ")),
+            },
+            Condition::Lapsed(_) => {
+                let Some(Lapse { at, client, lease }) = self.guarantees().first_lapse() else {
+                    return "no client has lapsed".to_owned();
+                };
+                let name = match client {
+                    Renewer::Herd(_) => self.client_of(lease).unwrap_or_default(),
+                    Renewer::Client(client) => self.clients.name(client).to_owned(),
+                };
+                let lapsed = clients(self.guarantees().lapsed_clients());
+                format!(
+                    "the guarantee of {lapsed} has run out, first that of {name} at {}",
+                    text::moment(at)
+                )
+            }
+            Condition::Remaining { .. } | Condition::Expired { .. } => {
+                unreachable!("the condition is not on state")
+            }
+        }
+    }
+
+    /// Says so if a condition is true only because its subject has never existed. `name_step` names a step by its number.
+    pub(super) fn caveat(
+        &self,
+        condition: &Condition,
+        name_step: impl Fn(usize) -> String,
+    ) -> Option<String> {
+        if let Condition::Lock(lock, _) = condition {
+            return (!self.clients.was_acquired(lock))
+                .then(|| format!("no client ever acquired {lock}"));
+        }
+        let Condition::Present(id, false) = *condition else { return None };
+        let oracle = self.observers.oracle();
+        if !oracle.follows_log() || oracle.was_granted(id) {
+            return None;
+        }
+        let grant = self
+            .steps
+            .answer_to_grant(id)
+            .map(|(step, answer)| format!(": {} was answered {}", name_step(step), answer.word()));
+        Some(format!("lease {id} never existed{}", grant.unwrap_or_default()))
+    }
+}
+
+/// What an expectation wants, as the object of "expected".
+pub(super) fn wanted(ScriptExpect { condition, member, .. }: &ScriptExpect) -> String {
+    match condition {
+        Condition::Present(id, present) => format!("lease {id} to be {}", presence(*present)),
+        Condition::Items(id, items) => format!("lease {id} to hold {}", text::keys(items)),
+        Condition::Holder(item, holder) => {
+            format!("{} to hold {item}", one_or_no("lease", *holder))
+        }
+        Condition::Leases(count) => format!("{count} leases"),
+        Condition::Primary => format!("{} to be primary", one_or_no("member", *member)),
+        Condition::OtherPrimary => member
+            .map_or("a primary".to_owned(), |old| format!("a primary other than member {old}")),
+        Condition::Lock(lock, LockHolders::None) => format!("no client to hold {lock}"),
+        Condition::Lock(lock, LockHolders::Any) => format!("a client to hold {lock}"),
+        Condition::Lock(lock, LockHolders::Only(client)) => {
+            format!("{client} alone to hold {lock}")
+        }
+        Condition::Lock(lock, LockHolders::AtMost(most)) => {
+            format!("at most {} to hold {lock}", clients(*most))
+        }
+        Condition::Lapsed(count) => format!("{} to have lapsed", clients(*count)),
+        Condition::Remaining { lease, at_least, at_most } => {
+            format!("lease {lease} to have {} left", bounds(at_least.map(Span), at_most.map(Span)))
+        }
+        Condition::Expired { at_least, at_most, .. } => {
+            format!("{} expiries", bounds(*at_least, *at_most))
+        }
+    }
+}
+
+fn clients(count: usize) -> String {
+    format!("{count} {}", if count == 1 { "client" } else { "clients" })
+}
+
+fn presence(is_present: bool) -> &'static str {
+    if is_present { "present" } else { "absent" }
+}
+
+fn one_or_no(noun: &str, id: Option<impl Display>) -> String {
+    id.map_or_else(|| format!("no {noun}"), |id| format!("{noun} {id}"))
+}
+
+fn bounds<T: Display>(at_least: Option<T>, at_most: Option<T>) -> String {
+    let least = at_least.map(|least| format!("at least {least}"));
+    let most = at_most.map(|most| format!("at most {most}"));
+    Vec::from_iter(least.into_iter().chain(most)).join(" and ")
+}

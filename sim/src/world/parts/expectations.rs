@@ -1,0 +1,101 @@
+//! The expectations of a run, and what they need to know of its past.
+
+use std::ops::{Index, IndexMut};
+use std::time::Duration;
+
+use super::guarantees::Guarantees;
+use crate::scenario::{Condition, Script, ScriptExpect};
+
+#[derive(Default)]
+pub(crate) struct Expectations {
+    all: Vec<Tracked>,
+    /// Whether the scenario has an expectation or an `answer`, and its duration has begun and not ended.
+    pub(crate) is_watching: bool,
+    /// `None` unless an expectation asks for lapses.
+    pub(crate) guarantees: Option<Guarantees>,
+    /// Since when the leader has run without reaching a quorum.
+    pub(crate) quorum_lost_at: Option<Duration>,
+    pub(crate) availability: Availability,
+}
+
+/// An expectation, whose member is resolved once it is due.
+pub(crate) struct Tracked {
+    pub(crate) expect: ScriptExpect,
+    pub(crate) stage: Stage,
+    /// Whether the condition can be read before it is due, so that `true_since` is known.
+    pub(crate) is_timed: bool,
+    pub(crate) true_since: Option<Duration>,
+    pub(crate) was_false: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Stage {
+    Waiting,
+    /// The condition must hold now, or its lookup is in flight.
+    Due,
+    /// The expectation was missed, and its condition has not become true since.
+    Overdue,
+    Done,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) enum Availability {
+    #[default]
+    Starting,
+    /// Since its first election, the cluster has always had a leader with a quorum, or been able to elect one.
+    Kept,
+    Lost,
+}
+
+impl Expectations {
+    pub(crate) fn new(scenario: &Script) -> Self {
+        let has_faults = scenario.steps.iter().any(|step| step.action.is_fault());
+        let track = |expect: &ScriptExpect| Tracked {
+            expect: expect.clone(),
+            stage: Stage::Waiting,
+            is_timed: has_faults
+                && expect.condition.is_on_state()
+                && expect.variables.members.iter().all(|it| !it.is_ambiguous()),
+            true_since: None,
+            was_false: false,
+        };
+        let counts_lapses =
+            scenario.expects.iter().any(|it| matches!(it.condition, Condition::Lapsed(_)));
+        Self {
+            all: scenario.expects.iter().map(track).collect(),
+            is_watching: !scenario.expects.is_empty()
+                || scenario.steps.iter().any(|step| step.answer_id().is_some()),
+            guarantees: counts_lapses.then(Guarantees::default),
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn all(&self) -> &[Tracked] {
+        &self.all
+    }
+}
+
+impl Tracked {
+    /// Whether the condition must be read whenever the state may have changed.
+    pub(crate) fn is_watched(&self) -> bool {
+        match self.stage {
+            Stage::Waiting | Stage::Overdue => self.is_timed,
+            Stage::Due => self.expect.condition.is_on_state(),
+            Stage::Done => false,
+        }
+    }
+}
+
+impl Index<usize> for Expectations {
+    type Output = Tracked;
+
+    fn index(&self, number: usize) -> &Tracked {
+        &self.all[number]
+    }
+}
+
+impl IndexMut<usize> for Expectations {
+    fn index_mut(&mut self, number: usize) -> &mut Tracked {
+        &mut self.all[number]
+    }
+}

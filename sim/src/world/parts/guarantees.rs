@@ -1,0 +1,71 @@
+//! Until when each client that renews a lease may rely on it, and which clients have seen that time pass.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use lessor::LeaseId;
+
+#[derive(Default)]
+pub(crate) struct Guarantees {
+    ends: BTreeMap<(Renewer, LeaseId), Duration>,
+    by_end: BTreeSet<Lapse>,
+    /// The first lapse of each client.
+    lapses: BTreeMap<Renewer, Lapse>,
+    was_given: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Renewer {
+    Herd(usize),
+    /// A built-in client, or one of an application.
+    Client(usize),
+}
+
+/// The end of a guarantee, in virtual time.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) struct Lapse {
+    pub(crate) at: Duration,
+    pub(crate) client: Renewer,
+    pub(crate) lease: LeaseId,
+}
+
+impl Guarantees {
+    /// Replaces a client's guarantee for a lease. One without an `end` cannot lapse.
+    pub(crate) fn set(&mut self, client: Renewer, lease: LeaseId, end: Option<Duration>) {
+        self.was_given = true;
+        if let Some(at) = self.ends.remove(&(client, lease)) {
+            self.by_end.remove(&Lapse { at, client, lease });
+        }
+        if let Some(at) = end {
+            self.ends.insert((client, lease), at);
+            self.by_end.insert(Lapse { at, client, lease });
+        }
+    }
+
+    /// Forgets the guarantees of a process that has ended.
+    pub(crate) fn remove(&mut self, client: Renewer) {
+        self.ends.retain(|(of, _), _| *of != client);
+        self.by_end.retain(|lapse| lapse.client != client);
+    }
+
+    /// Records the next lapse up to `now`, and returns its time.
+    pub(crate) fn poll_lapse(&mut self, now: Duration) -> Option<Duration> {
+        let lapse = *self.by_end.first().filter(|lapse| lapse.at <= now)?;
+        self.set(lapse.client, lapse.lease, None);
+        self.lapses.entry(lapse.client).or_insert(lapse);
+        Some(lapse.at)
+    }
+
+    /// Whether any client has had a guarantee.
+    pub(crate) fn was_given(&self) -> bool {
+        self.was_given
+    }
+
+    pub(crate) fn lapsed_clients(&self) -> usize {
+        self.lapses.len()
+    }
+
+    pub(crate) fn first_lapse(&self) -> Option<Lapse> {
+        self.lapses.values().min().copied()
+    }
+}
