@@ -16,6 +16,7 @@ mod invariant;
 mod judgements;
 #[cfg_attr(not(feature = "document-internals"), doc(hidden))]
 pub mod oracle;
+pub(crate) mod parts;
 mod property;
 mod situation;
 mod subject;

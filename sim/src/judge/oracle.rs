@@ -15,6 +15,7 @@ use crate::env::raft::Note;
 use crate::judge::checkers::{Checkers, Input, Registry};
 use crate::judge::history::History;
 use crate::judge::invariant::{Exit, SPURIOUS_EXIT, check_barrier, unrecoverable};
+use crate::judge::parts::Parts;
 use crate::judge::{
     ClusterEvent, End, Event, Fact, Finding, GuardNews, Judgements, Kind, Property, PropertyDef,
     Reported, Scene, Unanswered,
@@ -63,26 +64,9 @@ pub struct Oracle {
     /// Whether the checkers are disabled, except for panics and twins. The oracle still maintains the models, which the
     /// world reads.
     trusts_engine: bool,
-    /// Whether committed entries cannot be observed.
-    is_log_opaque: bool,
-    /// Whether members run on a custom host that has not used the tap, the log or the store so far.
-    is_tap_unused: bool,
-    is_log_unused: bool,
-    is_store_unused: bool,
-    /// Whether the tap shows the entries of the host's own log.
-    is_log_tapped: bool,
-    is_host_custom: bool,
-    /// Whether the host does not promise durability; and whether it does not promise replication.
-    is_host_volatile: bool,
-    is_host_standalone: bool,
-    /// Whether hosts limit admitted requests to `Config::queue`.
-    has_queue: bool,
-    /// Whether the log is a standalone member's, whose entries commit only once stored.
-    local: bool,
+    pub(crate) parts: Parts,
     /// When the cluster was last restored from a backup.
     restored_at: Duration,
-    /// Whether a store's commits become durable only with the log's next fsync.
-    synced_by_log: bool,
     agreed: State,
     members: BTreeMap<MemberId, MemberModel>,
     /// When each lease first appeared in an expired batch.
@@ -116,18 +100,8 @@ impl Oracle {
             inspects_always: false,
             trusts_engine: false,
             lost_locks: Vec::new(),
-            is_log_opaque: false,
-            is_tap_unused: false,
-            is_log_unused: false,
-            is_store_unused: false,
-            is_log_tapped: false,
-            is_host_custom: false,
-            is_host_volatile: false,
-            is_host_standalone: false,
-            has_queue: true,
-            local: false,
+            parts: Parts::BUILT_IN,
             restored_at: Duration::ZERO,
-            synced_by_log: false,
             agreed: State::default(),
             members: BTreeMap::new(),
             expired: BTreeMap::new(),
@@ -179,7 +153,7 @@ impl Oracle {
                 self.check_fact(now, member, clock, &handed);
             }
             &Kind::Log(&Note::Elected { term, leader, barrier, .. }) => {
-                if !self.is_log_opaque
+                if !self.parts.is_log_opaque
                     && let Err(broken) = check_barrier(self.log.last(), term, barrier)
                 {
                     self.report_violation(now, leader, broken);
@@ -187,7 +161,8 @@ impl Oracle {
                 self.check_fact(now, NO_MEMBER, Instant::ZERO, &Fact::Elected { term, leader });
             }
             // Without the log, the member's starting state is unknown.
-            Kind::Input(_) | Kind::Handled { .. } | Kind::Output(_) if self.is_log_opaque => {}
+            Kind::Input(_) | Kind::Handled { .. } | Kind::Output(_) if self.parts.is_log_opaque => {
+            }
             Kind::Input(input) => self.before_input(now, member, clock, input),
             Kind::Handled { member: handled, shows, .. } => {
                 self.after_input(now, member, clock, *shows, handled);
@@ -216,13 +191,13 @@ impl Oracle {
                 if *rotten && *opening {
                     self.check_fact(now, member, Instant::ZERO, &Fact::Refused);
                 }
-                let uses_store = !self.is_store_unused;
+                let uses_store = self.parts.uses_store();
                 let is_starting = *opening;
                 let exit =
                     Exit { error, failures: *met, is_corrupt: *rotten, uses_store, is_starting };
                 // The check of the error's remedy may already have reported it.
                 if let (Err(finding), []) = (exit.check(), &self.findings[..]) {
-                    let exit = self.is_host_custom.then(|| exit.reason());
+                    let exit = self.parts.is_host_custom.then(|| exit.reason());
                     self.report_violation(now, member, Finding { exit, ..finding });
                 }
             }
@@ -397,45 +372,7 @@ impl Oracle {
 
     /// Declares that the log cannot be observed, so that nothing is checked against it.
     pub fn knows_no_log(&mut self) {
-        self.is_log_opaque = true;
-    }
-
-    /// Declares that members run on a custom host, which need not use the tap, the log or the store.
-    pub(crate) fn parts_are_optional(&mut self) {
-        self.is_host_custom = true;
-        self.is_tap_unused = true;
-        self.is_log_unused = true;
-        self.is_store_unused = true;
-    }
-
-    /// Declares that the host has its own log, whatever the scenario names. Only a standalone host may use its store as
-    /// that log.
-    pub(crate) fn log_is_tapped(&mut self) {
-        self.is_log_tapped = true;
-        self.local = self.is_host_standalone;
-    }
-
-    /// Whether the testbed's log or the tap reports entries and roles.
-    pub(crate) fn follows_log(&self) -> bool {
-        self.uses_log() || self.is_log_tapped
-    }
-
-    pub(crate) fn is_log_opaque(&self) -> bool {
-        self.is_log_opaque
-    }
-
-    pub(crate) fn store_is_used(&mut self) {
-        self.is_store_unused = false;
-    }
-
-    /// Whether the host has started the testbed's log, or is known to.
-    pub(crate) fn uses_log(&self) -> bool {
-        !self.is_log_unused
-    }
-
-    /// Whether the host has opened the testbed's store, or is known to.
-    pub(crate) fn uses_store(&self) -> bool {
-        !self.is_store_unused
+        self.parts.is_log_opaque = true;
     }
 
     pub(crate) fn history(&self) -> &History {
@@ -445,17 +382,7 @@ impl Oracle {
     /// Declares that the host does not promise durability.
     pub(crate) fn host_is_volatile(&mut self) {
         self.history.set_volatile();
-        self.is_host_volatile = true;
-    }
-
-    /// Declares that the host does not promise replication.
-    pub(crate) fn host_is_standalone(&mut self) {
-        self.is_host_standalone = true;
-    }
-
-    /// Declares that some member's host is not the built-in driver.
-    pub(crate) fn has_own_hosts(&mut self) {
-        self.has_queue = false;
+        self.parts.promises_durability = false;
     }
 
     /// Restarts the model from a backup's entries. A restore voids the guarantees given since the backup.
@@ -479,23 +406,24 @@ impl Oracle {
 
     /// Declares that the only member's store serves as the log.
     pub fn log_is_local(&mut self) {
-        self.local = true;
+        self.parts.is_log_local = true;
     }
 
     /// Declares that a commit becomes durable with the log's next fsync. Until then the store may
     /// roll back, and the log redelivers.
     pub fn log_makes_durable(&mut self) {
-        self.synced_by_log = true;
+        self.parts.is_synced_by_log = true;
     }
 
     /// Handles the next committed entry.
     fn handle_committed(&mut self, now: Duration, entry: &Entry) {
         // An entry of a local log counts once it is durable, which only the tap shows.
-        self.is_log_opaque |= self.local && self.is_tap_unused && entry.proposal.is_some();
+        self.parts.is_log_opaque |=
+            self.parts.is_log_local && !self.parts.uses_tap() && entry.proposal.is_some();
         self.committed_at.truncate(self.log.len());
         self.committed_at.push(now);
         self.log.push(entry.clone());
-        if !self.local {
+        if !self.parts.is_log_local {
             self.apply_committed(now, entry);
         }
     }
@@ -523,7 +451,10 @@ impl Oracle {
         answer: &Result<Response, RequestError>,
     ) {
         // A response that was in flight during a restore is about the history that the restore discarded.
-        if *answer != Err(RequestError::Unknown) && sent >= self.restored_at && self.follows_log() {
+        if *answer != Err(RequestError::Unknown)
+            && sent >= self.restored_at
+            && self.parts.follows_log()
+        {
             let began = sent;
             let sent = self.clocks.of_lessees(sent);
             let answered = Fact::Answered { request, began, sent, answer };
@@ -562,12 +493,12 @@ impl Oracle {
     }
 
     fn check_fact(&mut self, now: Duration, member: MemberId, clock: Instant, fact: &Fact<'_>) {
-        let is_unchecked = self.is_log_opaque || self.trusts_engine;
+        let is_unchecked = self.parts.is_log_opaque || self.trusts_engine;
         if is_unchecked && !matches!(fact, Fact::Panicked { .. } | Fact::Twin { .. }) {
             return;
         }
         // These facts are checked against requests, expired batches and promotions, which only the tap shows.
-        if self.is_tap_unused
+        if !self.parts.uses_tap()
             && matches!(
                 fact,
                 Fact::Guard { .. }
@@ -597,7 +528,7 @@ impl Oracle {
             bound_ppm,
             member,
             clock,
-            has_queue: self.has_queue,
+            has_queue: self.parts.has_handle,
             latest,
             renewed_and_gone,
             state,

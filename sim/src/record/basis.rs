@@ -11,7 +11,8 @@ pub(crate) struct Basis {
 }
 
 impl Basis {
-    /// Infers which sources were available. Each is recognised by properties that are checked whenever it is available.
+    /// Reads the sources from what is hidden, because a stored campaign has no other record of its host's parts. Each
+    /// source has a property that the parts never hide while it is available.
     pub(crate) fn new(is_hidden: impl Fn(&str) -> bool) -> Self {
         let shows = |ids: &[&str]| ids.iter().any(|id| !is_hidden(id));
         Self { log: shows(&["S5"]), stores: shows(&["S4b"]), tap: shows(&["S6b", "SPEC", "S21"]) }

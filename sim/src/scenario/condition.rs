@@ -90,6 +90,10 @@ impl Condition {
         !matches!(self, Self::Remaining { .. } | Self::Expired { .. })
     }
 
+    pub(crate) fn reads_store(&self) -> bool {
+        matches!(self, Self::Present(..) | Self::Items(..) | Self::Holder(..) | Self::Leases(_))
+    }
+
     /// The lease that the condition names, if any.
     pub(crate) fn lease(&self) -> Option<LeaseId> {
         match *self {

@@ -119,6 +119,10 @@ impl World {
             latency: 4 * change + self.network.round_trips(),
             ..End::default()
         };
+        // A host with its own store may have survived the failures of its disk.
+        for member in self.members() {
+            self.count_disk_failures(member, self.machines.storage(member).disk().take_met());
+        }
         self.run.end();
         self.emit(None, Kind::Ended(&end));
     }

@@ -59,7 +59,7 @@ impl World {
     /// Whether the fault's target is in a state in which it can be hit.
     fn is_applicable(&self, fault: &Fault) -> bool {
         let machines = &self.machines;
-        let oracle = self.observers.oracle();
+        let parts = self.parts();
         // Until a member serves, its host may yet take the testbed's log and store.
         let has_served = machines.ids().any(|member| machines.process(member).has_served());
         match *fault {
@@ -68,18 +68,18 @@ impl World {
             | Fault::ReplaceDisk { .. }
             | Fault::PutBack { .. }
             | Fault::Restore { .. }
-                if !oracle.uses_log() || !oracle.uses_store() =>
+                if !parts.uses_log() || !parts.uses_store() =>
             {
                 false
             }
-            Fault::FailLog { .. } | Fault::Depose {} if !oracle.uses_log() => false,
+            Fault::FailLog { .. } | Fault::Depose {} if !parts.uses_log() => false,
             Fault::Elect { .. } | Fault::Lose { .. } | Fault::Repeat { .. }
-                if has_served && !oracle.uses_log() =>
+                if has_served && !parts.uses_log() =>
             {
                 false
             }
-            Fault::CreateAtOnce { .. } if has_served && !oracle.uses_store() => false,
-            Fault::OpenAgain { .. } if !oracle.uses_store() => false,
+            Fault::CreateAtOnce { .. } if has_served && !parts.uses_store() => false,
+            Fault::OpenAgain { .. } if !parts.uses_store() => false,
             Fault::Depose {} => self.log.leader().is_some(),
             Fault::Crash(Crash { member, .. }) | Fault::Kill { member } => {
                 machines.is_started(member)

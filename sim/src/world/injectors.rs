@@ -182,10 +182,9 @@ impl World {
                 self.log.modelled().map(|raft| raft.send_snapshot_next(member)).is_some()
             }
             Effect::EditStore(edit) => {
-                let oracle = self.observers.oracle();
                 self.scenario.has_editable_stores()
-                    && oracle.uses_store()
-                    && oracle.uses_log()
+                    && self.parts().uses_store()
+                    && self.parts().uses_log()
                     && self.machines.disk_is_free(member)
                     && self.machines.storage_mut(member).edit(*edit)
             }
@@ -209,7 +208,7 @@ impl World {
             return;
         }
         let now = self.now();
-        let has_tap = self.scenario.host == PartName::DRIVER || self.shows_state();
+        let has_tap = self.scenario.host == PartName::DRIVER || self.parts().shows_state();
         let mut all = self.faults.take_injectors(now);
         for running in all.iter_mut().filter(|it| step.is_none_or(|step| step == it.step())) {
             let (mut has_effect, context) =

@@ -54,7 +54,7 @@ impl World {
 
     pub(super) fn restart(&mut self, member: MemberId) {
         self.emit(Some(member), Kind::Restarted);
-        if !self.observers.oracle().uses_log() {
+        if !self.parts().uses_log() {
             self.reset_clock(member);
         }
         self.machines.storage(member).power_on();
@@ -165,12 +165,16 @@ impl World {
         let rotten = storage.is_corrupt();
         storage.engine_failed(opening);
         self.emit(Some(member), Kind::Failed { error, met, rotten, opening });
+        self.count_disk_failures(member, met);
+    }
+
+    pub(super) fn count_disk_failures(&mut self, member: MemberId, met: DiskFailures) {
         let DiskFailures { refused, failed_syncs } = met;
         for _ in 0..failed_syncs {
             self.faults.fire(self.run.now(), FaultKind::FailSync.name(), member);
         }
         if refused > 0 {
-            self.faults.count_hit_at(FaultKind::FullDisk, member);
+            self.faults.complete(FaultKind::FullDisk, member);
         }
     }
 

@@ -5,7 +5,6 @@ use lessor::{ExpiredBatch, Instant, Member, MemberId, MemberInput, Output, Reque
 
 use super::World;
 use super::audit::resources::Resource;
-use super::parts::observers::Unseen;
 use super::parts::process::ProcessState;
 use crate::judge::{Finding, Kind, Property};
 use crate::model::{Metric, Metrics};
@@ -14,19 +13,12 @@ use crate::scenario::FaultKind;
 use crate::scenario::PartName;
 
 impl World {
-    /// Whether the oracle knows the members' leases and deadlines, for which it needs the tap and the log.
-    pub(super) fn shows_state(&self) -> bool {
-        self.observers.sees(Unseen::Inside)
-            && self.observers.sees(Unseen::Log)
-            && !self.observers.oracle().is_log_opaque()
-    }
-
     /// A member is about to handle an input.
     pub(crate) fn before_input(&mut self, member: MemberId, clock: Instant, input: &MemberInput) {
         if self.is_dead(member) {
             return;
         }
-        self.observers.reveal(Unseen::Inside);
+        self.parts_mut().is_tapped = true;
         if self.defer_first_input(member, clock, input) {
             return;
         }
@@ -84,7 +76,7 @@ impl World {
     /// Checks a member's metrics, when it is idle or its engine has exited.
     pub(super) fn check_metrics(&mut self, member: MemberId, shown: Option<&Metrics>, ended: bool) {
         // Without a tap there is nothing to compare the metrics with.
-        if let Some(shown) = shown.filter(|_| self.shows_state()) {
+        if let Some(shown) = shown.filter(|_| self.parts().shows_state()) {
             let clock = self.clock(member).read(self.now());
             self.observers.oracle_mut().shows(self.run.now(), member, clock, shown, ended);
         }
@@ -92,7 +84,7 @@ impl World {
 
     /// Records that a member's host serves requests without a driver's handle.
     pub(crate) fn has_no_handle(&mut self) {
-        self.observers.hide_handle();
+        self.parts_mut().has_handle = false;
     }
 
     /// Whether the subscriber of this step is still stalled.

@@ -24,6 +24,7 @@ use self::parts::roles::Roles;
 use self::parts::run::{Phase, Run};
 use self::parts::steps::{Steps, Task};
 use crate::env::lessee::Lessee;
+use crate::judge::parts::Parts;
 use crate::judge::{ClusterEvent, Event, Finding, Kind, Registry, Role, Topic};
 use crate::record::events::Detail;
 use crate::record::recorder::WithRole;
@@ -166,6 +167,14 @@ impl World {
         &self.scenario
     }
 
+    fn parts(&self) -> Parts {
+        self.observers.oracle().parts
+    }
+
+    fn parts_mut(&mut self) -> &mut Parts {
+        &mut self.observers.oracle_mut().parts
+    }
+
     pub(crate) fn config(&self, member: MemberId) -> &Config {
         self.scenario.config.of(member)
     }
@@ -199,7 +208,7 @@ impl World {
 
     /// Declares that the host does not promise replication.
     pub(crate) fn set_standalone(&mut self) {
-        self.observers.oracle_mut().host_is_standalone();
+        self.parts_mut().promises_replication = false;
     }
 
     /// Enables the event log.

@@ -7,7 +7,6 @@ use lessor::driver::LogEvent;
 use lessor::{Confirmation, Entry, LogIndex, MemberId, Proposal};
 
 use super::parts::agenda::Due;
-use super::parts::observers::Unseen;
 use super::recorded::bridge;
 use super::{HostAction, World};
 use crate::env::consensus::Consensus;
@@ -43,7 +42,7 @@ impl World {
 
     /// Why the log cannot commit; `None` if it has a leader with a quorum, or if the host does not use it.
     fn leaderless(&self) -> Option<Leaderless> {
-        if self.is_led() || !self.observers.sees(Unseen::Log) {
+        if self.is_led() || !self.parts().is_log_running() {
             return None;
         }
         let cut_off = self.log.leader().filter(|leader| self.machines.is_up(*leader));
@@ -101,7 +100,6 @@ impl World {
 
     /// A member's driver starts its log.
     pub(crate) fn log_started(&mut self, member: MemberId, applied: LogIndex) {
-        self.observers.reveal(Unseen::Log);
         let clock = self.clock(member).read(self.now());
         self.observers.oracle_mut().log_started(self.run.now(), member, clock, applied);
         self.log.consensus_mut().stands(member, applied);
@@ -112,8 +110,7 @@ impl World {
 
     /// Holds the first election, once all members serve requests on the testbed's log.
     pub(super) fn bootstrap_log(&mut self) {
-        if self.observers.oracle().uses_log()
-            && self.machines.ids().all(|member| self.machines.is_up(member))
+        if self.parts().uses_log() && self.machines.ids().all(|member| self.machines.is_up(member))
         {
             self.log.bootstrap(self.now());
         }
@@ -133,7 +130,7 @@ impl World {
 
     /// A member reports that the entries up to `applied` are durable.
     pub(crate) fn log_may_compact(&mut self, member: MemberId, applied: LogIndex) {
-        if !self.is_dead(member) && self.shows_state() {
+        if !self.is_dead(member) && self.parts().shows_state() {
             self.emit(Some(member), Kind::MayDrop(applied));
         }
     }
@@ -259,7 +256,7 @@ impl World {
     /// Schedules an election if there is no leader and the scenario has an election timeout. Every ending has one,
     /// because a peer that was cut off may have a later term and depose the leader.
     fn watch_leader(&mut self) {
-        if !self.observers.oracle().uses_log() {
+        if !self.parts().uses_log() {
             return;
         }
         let is_healed = !self.allows_faults();

@@ -8,14 +8,13 @@ use strum::VariantArray as _;
 
 use super::World;
 use super::parts::expectations::Stage;
-use super::parts::observers::Unseen;
-use super::parts::outcomes::Outcome;
 use crate::compat;
+use crate::judge::parts::Sight;
 use crate::judge::{HISTORY_PROPERTIES, Property, registry};
 use crate::record::coverage::{MARK_NEEDS, MARKS};
 use crate::record::fulfilment::{Delay, Fulfilment};
 use crate::record::report::Report;
-use crate::scenario::operation::DisruptionKind;
+use crate::scenario::operation::{Activity, DisruptionKind};
 use crate::scenario::{ExpectId, FaultKind, Need};
 
 impl World {
@@ -35,12 +34,11 @@ impl World {
             faults: self.faults.outcomes.counts(),
             ..self.observers.report(&self.scenario, virtual_time, |lease| self.client_of(lease))
         };
-        let oracle = self.observers.oracle();
         report.trace.reword_first_line(
-            self.scenario.describe_parts(oracle.uses_log(), oracle.uses_store()),
+            self.scenario.describe_parts(self.parts().uses_log(), self.parts().uses_store()),
         );
         report.hidden = self.hidden(&report);
-        report.trace.fulfilment.effective = self.effective_steps(&report);
+        report.trace.fulfilment.effective = self.effective_steps();
         report.trace.fulfilment.delays = self.delays(&report.trace.fulfilment);
         report
     }
@@ -64,20 +62,10 @@ impl World {
         delays.collect()
     }
 
-    /// The positions of the steps that had an effect, or whose effect the host does not show.
-    fn effective_steps(&self, report: &Report) -> BTreeSet<usize> {
-        let is_hidden = |outcome: &Outcome| {
-            !self.shows_all()
-                && !outcome.is_required()
-                && outcome.name.is_some_and(|name| report.hidden.contains(name))
-        };
-        let effective = self.faults.outcomes.iter().filter(|it| it.had_effect() || is_hidden(it));
+    /// The positions of the steps that had an effect.
+    fn effective_steps(&self) -> BTreeSet<usize> {
+        let effective = self.faults.outcomes.iter().filter(|outcome| outcome.had_effect());
         effective.filter_map(|outcome| self.scenario.steps.get(outcome.step)?.position).collect()
-    }
-
-    fn shows_all(&self) -> bool {
-        let oracle = self.observers.oracle();
-        self.shows_state() && oracle.uses_log() && oracle.uses_store()
     }
 
     /// The event log, if one was requested.
@@ -87,14 +75,14 @@ impl World {
 
     /// The properties, marks and faults that this run's host, log or store cannot show.
     fn hidden(&self, report: &Report) -> BTreeSet<&'static str> {
-        let oracle = self.observers.oracle();
-        let unseen = self.unobserved(report).filter(|_| !self.shows_all());
+        let parts = self.parts();
+        // What a host need not show may still have been checked, and is then not hidden.
+        let unseen = self
+            .unobserved(report)
+            .filter(|name| !parts.shows(Sight::All) && !parts.shows(sight_of(name)));
         // Without a log, these have compared only empty stores.
-        let trivial = [Property::S4b, Property::S5].into_iter().filter(|_| !oracle.follows_log());
-        let has_handle = self.observers.sees(Unseen::Handle);
-        let is_met = |needs: &[Need]| {
-            self.scenario.offers(needs) && (has_handle || !needs.contains(&Need::Handle))
-        };
+        let trivial = [Property::S4b, Property::S5].into_iter().filter(|_| !parts.follows_log());
+        let is_met = |needs: &[Need]| self.scenario.offers(needs) && parts.offers(needs);
         unseen
             .chain(trivial.map(Property::id))
             .chain(self.observers.oracle().inapplicable())
@@ -126,6 +114,23 @@ impl World {
     pub(super) fn client_of(&self, lease: LeaseId) -> Option<String> {
         let herd = self.scenario.herds.iter().find(|herd| herd.has(lease));
         herd.map(|herd| format!("{}/{lease}", herd.name)).or_else(|| self.steps.client_of(lease))
+    }
+}
+
+/// What the testbed must see to exercise a property, mark or fault. A user's own are always required.
+fn sight_of(name: &str) -> Sight {
+    use FaultKind::{Crash, Kill, Pause, Restart, Stop};
+    let is_built_in = REQUIREMENTS.iter().any(|(known, _)| *known == name)
+        || Activity::NAMES.iter().any(|names| names.contains(&name));
+    match Property::of_id(name) {
+        Some(Property::S2 | Property::S5 | Property::S14) => Sight::Log,
+        Some(Property::S4b) => Sight::Stores,
+        Some(Property::S6b) => Sight::Members,
+        _ if [Crash, Kill, Pause, Restart, Stop].iter().any(|it| it.name() == name) => {
+            Sight::Outside
+        }
+        _ if is_built_in => Sight::All,
+        _ => Sight::Outside,
     }
 }
 

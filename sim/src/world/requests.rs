@@ -7,7 +7,6 @@ use lessor::{Instant, LeaseOrder, MemberId, Request, RequestError, Response};
 
 use super::parts::agenda::Due;
 use super::parts::calls::{Call, Caller, Origin, Route};
-use super::parts::observers::Unseen;
 use super::{HostAction, World};
 use crate::env::lessee;
 use crate::env::lessee::Whom;
@@ -41,7 +40,7 @@ impl World {
             call,
             Call { caller, request: request.clone(), member, process, sent, timer, route },
         );
-        if is_local(&request) && !self.observers.oracle().uses_log() {
+        if is_local(&request) && !self.parts().uses_log() {
             // No log reports the role, and requests can overtake each other. So the audit follows any demotion with a
             // promotion of its own.
             if request == Request::Demote || matches!(caller, Caller::Operator) {
@@ -121,7 +120,7 @@ impl World {
         answer: &Result<Response, RequestError>,
     ) {
         let &Call { caller, ref request, member, sent, ref route, .. } = taken;
-        if self.scenario.forwards && self.observers.sees(Unseen::Handle) {
+        if self.scenario.forwards && self.parts().has_handle {
             self.emit(Some(member), Kind::Forwards { request, taken: route.forwarded, answer });
         }
         if answer.is_ok() {
@@ -262,7 +261,7 @@ impl World {
 
     /// The leader, or any running member if the hosts use no log.
     fn leader_or_any(&self) -> Option<MemberId> {
-        let without = (!self.observers.sees(Unseen::Log)).then(|| self.machines.first_up());
+        let without = (!self.parts().is_log_running()).then(|| self.machines.first_up());
         self.log.leader().or(without.flatten())
     }
 

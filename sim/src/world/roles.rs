@@ -97,7 +97,7 @@ impl World {
 
     /// The member with the role "leader".
     pub(super) fn running_leader(&self) -> Option<MemberId> {
-        let leader = if self.observers.oracle().follows_log() {
+        let leader = if self.parts().follows_log() {
             self.log.leader()
         } else {
             (self.scenario.members == 1).then_some(MemberId(1))
@@ -107,7 +107,7 @@ impl World {
 
     /// The member with the role "primary". Only the tap shows a promotion, so without it that is the leader.
     pub(super) fn running_primary(&self) -> Option<MemberId> {
-        let has_tap = || self.shows_state() || self.scenario.host == PartName::DRIVER;
+        let has_tap = || self.parts().shows_state() || self.scenario.host == PartName::DRIVER;
         self.running_leader().filter(|it| self.observers.oracle().is_primary(*it) || !has_tap())
     }
 

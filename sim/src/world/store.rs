@@ -10,6 +10,7 @@ use super::parts::storage::Medium;
 use super::{HostAction, World};
 use crate::env::disk::{Counters, FaultyDisk};
 use crate::judge::health::Part;
+use crate::judge::parts::StorePart;
 use crate::judge::{Exchange, Finding, Kind, Property};
 use crate::model::HostData;
 use crate::scenario::FaultKind;
@@ -22,13 +23,13 @@ impl World {
 
     /// The disk on which a member opens the scenario's store.
     pub(crate) fn store_disk(&mut self, member: MemberId) -> FaultyDisk {
-        self.observers.oracle_mut().store_is_used();
+        self.parts_mut().store = StorePart::Testbed;
         self.disk(member)
     }
 
     /// Whether the host does not use the scenario's store, so that anything on its disk is in files of its own.
     pub(crate) fn has_own_files(&self) -> bool {
-        !self.observers.oracle().uses_store()
+        !self.parts().uses_store()
     }
 
     /// The disk of a member's custom log.
@@ -123,7 +124,7 @@ impl World {
     /// Checks the contents of a member's store after a commit.
     pub(crate) fn read_back(&mut self, member: MemberId, state: &StateAt) {
         let is_sound = !self.machines.storage(member).is_corrupt() && !self.is_dead(member);
-        if is_sound && self.shows_state() {
+        if is_sound && self.parts().shows_state() {
             self.emit(Some(member), Kind::ReadBack(state));
         }
     }

@@ -6,9 +6,9 @@ use lessor::{
 };
 
 use super::World;
-use super::parts::observers::Unseen;
 use super::parts::process::Start;
 use crate::env::raft::Note;
+use crate::judge::parts::LogPart;
 use crate::judge::{Finding, Kind, Property, Subject};
 use crate::scenario::PartName;
 
@@ -94,22 +94,14 @@ impl World {
 
     /// Whether entries and roles come from the tap, because the host replicates by itself.
     pub(crate) fn is_log_tapped(&self) -> bool {
-        !self.observers.oracle().uses_log() && self.observers.sees(Unseen::Log)
+        self.parts().log == LogPart::Tapped
     }
 
     /// Call it when the host must have a log by now. If it has not started the testbed's, it has its own, which only
     /// the tap can show.
     pub(super) fn expect_log(&mut self) {
-        let oracle = self.observers.oracle();
-        if oracle.uses_log() || oracle.is_log_opaque() || self.is_log_tapped() {
-            return;
-        }
-        if self.observers.sees(Unseen::Inside) {
-            self.observers.reveal(Unseen::Log);
-            self.observers.oracle_mut().log_is_tapped();
+        if self.parts_mut().decide_log() {
             self.log.replace_by_own();
-        } else {
-            self.observers.oracle_mut().knows_no_log();
         }
     }
 
@@ -152,7 +144,7 @@ impl World {
         self.log.consensus_mut().hands(member, index);
         self.handle_log_note(&Note::Installed { member, index });
         let last = self.observers.oracle().last_committed();
-        if index > last && self.shows_state() {
+        if index > last && self.parts().shows_state() {
             let what =
                 format!("expected a snapshot of a committed index, at most {last}, got {index}");
             self.report_violation(

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use lessor::MemberId;
 
-use super::parts::observers::Unseen;
 use super::{HostAction, World};
 use crate::env::packet::Content;
 use crate::judge::Property;
@@ -32,8 +31,8 @@ fn unmet_needs_hide() {
     let ids = Property::ALL.map(Property::id);
     assert!(ids.iter().all(|id| hidden.contains(id) || crate::compat::successor(id).is_some()));
     assert!(MARKS.iter().all(|(_, mark, _)| hidden.contains(mark)));
-    world.observers.reveal(Unseen::Inside);
-    world.observers.reveal(Unseen::Log);
+    world.parts_mut().is_tapped = true;
+    world.parts_mut().log = crate::judge::parts::LogPart::Testbed { is_started: true };
     assert_eq!(world.report().hidden, BTreeSet::from(of_other_parts));
     world.has_no_handle();
     let hidden = world.report().hidden;

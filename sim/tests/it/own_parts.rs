@@ -13,6 +13,7 @@ use lessor::{
 use lessor_raft::{RaftLog, Settings};
 use lessor_sim::env::journal::JournalBackend;
 use lessor_sim::host::{Guarantees, Host, HostError, Seat, Tap, Testbed};
+use lessor_sim::judge::{Checker, PropertyDef};
 use lessor_sim::record::report::{Report, Verdict};
 use lessor_sim::scenario::Scenario;
 
@@ -329,6 +330,47 @@ fn seeds_are_clean_without_opened() {
 fn seeds_are_clean_standalone() {
     let stores = [Store::Seat, Store::Own, Store::Volatile];
     assert_seeds_are_clean(&combinations(&stores, &[Replication::Standalone], TAP_OR_NOT));
+}
+
+/// A campaign is vacuous if it never checks a property that is not hidden.
+#[test]
+fn canary_checker_that_always_skips() {
+    struct Idle {
+        applies: bool,
+    }
+
+    impl Checker for Idle {
+        const PROPERTY: PropertyDef = PropertyDef::safety("IDLE", "idle");
+
+        fn applies(&self) -> bool {
+            self.applies
+        }
+    }
+
+    for parts in combinations(
+        &[Store::Own],
+        &[Replication::Seat, Replication::Own],
+        &[Tapping::None, Tapping::Full],
+    ) {
+        for applies in [true, false] {
+            let report =
+                parts.testbed().with_checker(move |_| Idle { applies }).replay(&scenario(&[]));
+            assert_eq!(report.hidden.contains("IDLE"), !applies, "{parts:?}");
+            assert!(report.hidden.contains("S4d") && !report.hidden.contains("kill"), "{parts:?}");
+        }
+    }
+}
+
+#[test]
+fn expectation_on_a_store_needs_the_tap() {
+    let text = scenario(&[]).to_toml() + "[[expect]]\nat = '9s'\nlease = 7\npresent = false";
+    for (tap, verdict) in [(Tapping::None, Verdict::Vacuous), (Tapping::Full, Verdict::Safety)] {
+        let parts = Parts { store: Store::Own, replication: Replication::Seat, tap, bug: None };
+        assert_eq!(
+            parts.testbed().replay(&Scenario::parse("x", &text).unwrap()).verdict(),
+            verdict
+        );
+    }
 }
 
 #[test]

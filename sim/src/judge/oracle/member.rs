@@ -11,6 +11,7 @@ use super::lockstep::{SPECIFIED_LEASES, specification_for};
 use super::member_model::{Inspected, MemberModel};
 use super::recording::MemberRecording;
 use super::{Oracle, entry_after, lease_of};
+use crate::judge::parts::LogPart;
 use crate::judge::{Fact, Property};
 use crate::model::{State, Store, named, text};
 
@@ -18,10 +19,11 @@ impl Oracle {
     /// Forgets what has ended with a member's previous process.
     pub(super) fn restarted(&mut self, member: MemberId) {
         // A volatile host may begin another history at the same indexes.
-        self.is_log_opaque |=
-            self.is_host_volatile && (self.local || self.is_log_tapped) && !self.log.is_empty();
+        self.parts.is_log_opaque |= !self.parts.promises_durability
+            && (self.parts.is_log_local || self.parts.log == LogPart::Tapped)
+            && !self.log.is_empty();
         // With a store of its own, the process may serve and stop before the tap shows its start.
-        if self.is_store_unused
+        if !self.parts.uses_store()
             && let Some(model) = self.members.get_mut(&member)
         {
             let MemberModel { state, durable, store, persisted, recording, .. } =
@@ -49,11 +51,11 @@ impl Oracle {
     /// Whether a member may restart behind its last commit, because its log delivers the rest again. A host's own store
     /// may be volatile, unless it serves as the testbed's local log.
     fn may_replay(&self) -> bool {
-        self.synced_by_log || self.is_store_unused && !self.is_own_store_local_log()
+        self.parts.is_synced_by_log || !self.parts.uses_store() && !self.is_own_store_local_log()
     }
 
     fn is_own_store_local_log(&self) -> bool {
-        self.is_store_unused && self.local && self.uses_log()
+        !self.parts.uses_store() && self.parts.is_log_local && self.parts.uses_log()
     }
 
     /// A member starts the testbed's log after the index `applied`.
@@ -64,7 +66,7 @@ impl Oracle {
         clock: Instant,
         applied: LogIndex,
     ) {
-        self.is_log_unused = false;
+        self.parts.log = LogPart::Testbed { is_started: true };
         // The log may deliver events before the tap shows what the host's own store has kept.
         if self.is_own_store_local_log() {
             self.truncate_local_log(now, member, clock, applied);
@@ -94,7 +96,7 @@ impl Oracle {
         stored: &Stored,
         rotten: bool,
     ) {
-        if self.local && !self.is_own_store_local_log() {
+        if self.parts.is_log_local && !self.is_own_store_local_log() {
             self.truncate_local_log(now, member, clock, stored.applied);
         }
         self.replay_recording(now, member);
@@ -154,7 +156,6 @@ impl Oracle {
         clock: Instant,
         input: &MemberInput,
     ) {
-        self.is_tap_unused = false;
         self.model(member).observe_clock(clock);
         self.model(member).timer = *input == MemberInput::Timeout;
         if let Some(twin) = &mut self.model(member).twin {
@@ -212,7 +213,7 @@ impl Oracle {
                 if *applied > model.pending_changes.installed {
                     model.recoverable = *applied;
                 }
-                if self.local {
+                if self.parts.is_log_local {
                     self.local_log_is_durable(now, *applied);
                 }
                 if !self.may_replay() {

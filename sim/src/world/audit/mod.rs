@@ -20,7 +20,6 @@ use self::stages::POLL_INTERVAL;
 use super::clients::Recipes;
 use super::parts::agenda::Due;
 use super::parts::calls::Caller;
-use super::parts::observers::Unseen;
 use super::{HostAction, World};
 use crate::judge::bound::{Backlog, Promise};
 use crate::judge::obligation::{
@@ -81,7 +80,7 @@ impl World {
     /// Starts the probes. Returns false if they have already run.
     fn start_probes(&mut self, members: &[MemberId]) -> bool {
         let now = self.now();
-        let has_watch = self.observers.sees(Unseen::Handle);
+        let has_watch = self.parts().has_handle;
         let min_ttl = self.scenario.config.slowest().min_ttl.as_duration();
         let audit = self.run.audit_mut();
         let probes = audit.and_then(|audit| audit.start_probes(now, members, min_ttl, has_watch));
@@ -179,7 +178,11 @@ impl World {
         let oracle = self.observers.oracle();
         let logged = oracle.agreed_state().leases.len();
         self.health.bounds().of(Promise::Recovery(Backlog {
-            leases: if self.shows_state() { logged } else { oracle.history().most_leases() },
+            leases: if self.parts().shows_state() {
+                logged
+            } else {
+                oracle.history().most_leases()
+            },
             requests: self.calls.len(),
             operations: self.clients.recipes().map_or(0, Recipes::unfinished),
             transfer: self.health.record().catch_up(),
@@ -199,7 +202,7 @@ impl World {
     fn end_checked(&mut self) {
         use Property::{L1, L3, L6, L7, L10, L11, L12};
         let scenario = &self.scenario;
-        let shows_inside = self.shows_state();
+        let shows_inside = self.parts().shows_state();
         let checked: [(PropertyDef, bool); 11] = [
             (L1.into(), shows_inside),
             (L3.into(), shows_inside),

@@ -20,7 +20,7 @@ impl World {
         let mut pending = Vec::new();
         pending.extend(members.iter().filter_map(|member| self.unfinished_transition(*member)));
         let primary = self.primary().filter(|primary| members.contains(primary));
-        let shows_inside = self.shows_state();
+        let shows_inside = self.parts().shows_state();
         if primary.is_none() && shows_inside {
             let expected = format!("a primary among members {}", text::list(members, "none"));
             pending.push(Obligation::new(Property::L7, Duration::ZERO, expected));

@@ -17,8 +17,11 @@ impl World {
             return false;
         }
         // The tap has already shown every lease and deadline, so a sample is enough.
-        let (most, wait) =
-            if self.shows_state() { (2, Duration::ZERO) } else { (MOST_READS, LONGEST_WAIT) };
+        let (most, wait) = if self.parts().shows_state() {
+            (2, Duration::ZERO)
+        } else {
+            (MOST_READS, LONGEST_WAIT)
+        };
         let now = self.now();
         let history = self.observers.oracle().history();
         let leases = history.known_leases().into_iter().take(most).map(|id| Request::Lookup { id });

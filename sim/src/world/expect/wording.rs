@@ -69,7 +69,7 @@ impl World {
         }
         let Condition::Present(id, false) = *condition else { return None };
         let oracle = self.observers.oracle();
-        if !oracle.follows_log() || oracle.was_granted(id) {
+        if !self.parts().follows_log() || oracle.was_granted(id) {
             return None;
         }
         let grant = self

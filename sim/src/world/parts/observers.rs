@@ -7,6 +7,7 @@ use lessor::{LeaseId, MemberId};
 
 use super::failures::Failures;
 use crate::judge::oracle::Oracle;
+use crate::judge::parts::Parts;
 use crate::judge::{ClusterEvent, Event, Finding, Kind, Reported, Subject, Topic};
 use crate::model::clock::Clock;
 use crate::record::coverage::Coverage;
@@ -18,7 +19,7 @@ use crate::record::recorder::{Recorder, WithRole};
 use crate::record::report::{Panic, Report};
 use crate::record::tag::Tag;
 use crate::record::trace::Line;
-use crate::scenario::{PartName, Script};
+use crate::scenario::Script;
 
 pub(crate) struct Observers {
     oracle: Oracle,
@@ -27,44 +28,21 @@ pub(crate) struct Observers {
     events: Option<Box<EventLog>>,
     /// Counts the events, except those that a member in a busy loop causes too.
     progress: u64,
-    /// What the members' hosts do not show.
-    unseen: BTreeSet<Unseen>,
     acknowledged: u64,
     panic: Option<Panic>,
     failures: Failures,
 }
 
-/// What a host need not show.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Unseen {
-    /// The member's inputs and outputs.
-    Inside,
-    /// The log's events, if neither the testbed's log nor the tap reports them.
-    Log,
-    /// A driver's handle.
-    Handle,
-}
-
 impl Observers {
     pub(crate) fn new(scenario: &Script) -> Self {
         let mut oracle = Oracle::new(&scenario.config, &scenario.clocks, scenario.twins);
-        if scenario.log_name == PartName::LOCAL {
-            oracle.log_is_local();
-        }
-        if scenario.host != PartName::DRIVER {
-            oracle.parts_are_optional();
-        }
-        if scenario.log_is_in_store() {
-            oracle.log_makes_durable();
-        }
+        oracle.parts = Parts::of(scenario);
         Self {
             oracle,
             coverage: Coverage::new(&scenario.config),
             recorder: Recorder::new(&scenario.herds),
             events: None,
             progress: 0,
-            // Both count as unseen until a host shows them.
-            unseen: BTreeSet::from([Unseen::Inside, Unseen::Log]),
             acknowledged: 0,
             panic: None,
             failures: Failures::default(),
@@ -110,20 +88,6 @@ impl Observers {
 
     pub(crate) fn progress(&self) -> u64 {
         self.progress
-    }
-
-    pub(crate) fn sees(&self, what: Unseen) -> bool {
-        !self.unseen.contains(&what)
-    }
-
-    pub(crate) fn reveal(&mut self, what: Unseen) {
-        self.unseen.remove(&what);
-    }
-
-    /// Records that a member's host serves requests without a driver's handle.
-    pub(crate) fn hide_handle(&mut self) {
-        self.unseen.insert(Unseen::Handle);
-        self.oracle.has_own_hosts();
     }
 
     pub(crate) fn record_events(&mut self, scenario: &Script, detail: &Detail) {

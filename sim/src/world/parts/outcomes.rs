@@ -32,10 +32,6 @@ impl Outcome {
     pub(crate) fn had_effect(&self) -> bool {
         self.count.effective > 0
     }
-
-    pub(crate) fn is_required(&self) -> bool {
-        self.required.is_some()
-    }
 }
 
 impl Outcomes {
@@ -74,7 +70,7 @@ impl Outcomes {
     pub(crate) fn armed(&self, name: &str, member: MemberId) -> Option<usize> {
         let is_armed = |it: &&Outcome| {
             it.armed_at == Some(member)
-                && !it.is_required()
+                && it.required.is_none()
                 && it.name == Some(name)
                 && it.count.effective < it.count.ordered
         };

@@ -92,11 +92,16 @@ impl FactCheck for Admission {
                     && let waits = scene.now.saturating_sub(queue.scheduled.max(since))
                     && waits > TOLERANCE
                 {
-                    let what = format!(
-                        "expected {request} to be admitted with {} permits in use, but it \
-                         has waited {waits:?}",
-                        queue.admitted.len()
-                    );
+                    let what = if scene.has_queue {
+                        format!(
+                            "expected {request} to be admitted with {} permits in use, but it has waited {waits:?}",
+                            queue.admitted.len()
+                        )
+                    } else {
+                        format!(
+                            "expected {request} to reach the member at once, but it has waited {waits:?}: {BLOCKED_LOOP}"
+                        )
+                    };
                     let lease = request.lease();
                     return Err(Finding::new(Property::S9e, what).about(lease));
                 }
@@ -127,6 +132,7 @@ fn permits(scene: &Scene<'_>) -> usize {
     usize::try_from(scene.config.queue.get()).unwrap_or(usize::MAX)
 }
 
+const BLOCKED_LOOP: &str = "the host's event loop is blocked, for example by a commit; go on passing inputs while I/O runs";
 /// A request and a timer this close together may be reordered.
 const REORDER_WINDOW: Duration = Duration::from_millis(1);
 /// The timing tolerance, which covers a few turns of the driver.
