@@ -18,7 +18,9 @@ use crate::{
 /// 3. executes what [`poll_output`](Self::poll_output) returns, and logs any [warning](Self::poll_warning),
 /// 4. waits for input, but no longer than until [`poll_timeout`](Self::poll_timeout).
 ///
-/// `docs/use/own-host.md` is the guide. This host has one member, whose log commits immediately:
+/// The loop must not wait for a disk, or a slow fsync holds up every renew. So run each commit on another thread, and
+/// pass [`Persisted`](MemberInput::Persisted) when it is done. `docs/use/own-host.md` is the guide. This host has one
+/// member, whose log and store are in memory:
 ///
 /// ```
 /// use lessor::backend::{Backend, MemoryBackend};
@@ -48,7 +50,7 @@ use crate::{
 ///             Output::Confirm(confirmation) => MemberInput::Confirmed { confirmation, committed: Some(index) },
 ///             Output::Commit(transaction) => {
 ///                 let applied = transaction.applied;
-///                 store.commit(transaction)?;
+///                 store.commit(transaction)?; // Only a store in memory may commit inside the loop.
 ///                 MemberInput::Persisted(applied)
 ///             }
 ///             Output::Expired(batch) => {

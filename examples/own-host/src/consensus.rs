@@ -16,8 +16,8 @@ use crate::raft_storage::{RaftStorage, Record};
 
 const TICK: Duration = Duration::from_millis(200);
 const ELECTION_TICKS: usize = 5;
-/// How many applied entries stay for a lagging member. They are few, so that tests reach snapshots.
-const KEPT_ENTRIES: u64 = 4;
+/// How many applied entries stay for a lagging member. One that lags further gets a snapshot.
+const KEPT_ENTRIES: u64 = 5_000;
 
 /// What [`Consensus`] asks of its caller.
 pub enum Task {
@@ -29,6 +29,7 @@ pub enum Task {
 
 pub struct Consensus {
     node: RawNode<RaftStorage>,
+    kept_entries: u64,
     next_tick: Instant,
     /// The role that was last reported.
     role: Role,
@@ -72,7 +73,19 @@ impl Consensus {
         };
         let node = RawNode::new(&config, storage, &slog::Logger::root(slog::Discard, slog::o!()))?;
         let role = Role::Follower { leader: None };
-        Ok(Self { node, next_tick: Instant::ZERO, role, tasks, saving: None })
+        Ok(Self {
+            node,
+            kept_entries: KEPT_ENTRIES,
+            next_tick: Instant::ZERO,
+            role,
+            tasks,
+            saving: None,
+        })
+    }
+
+    /// Keeps so few entries that a test reaches snapshots. In production, a slow follower would get one after another.
+    pub fn compact_eagerly(&mut self) {
+        self.kept_entries = 4;
     }
 
     pub fn propose(&mut self, proposal: &Proposal) {
@@ -113,7 +126,7 @@ impl Consensus {
 
     /// Notes that the lease store has everything up to `applied`.
     pub fn applied(&mut self, applied: LogIndex) {
-        self.node.mut_store().compact(applied.0.saturating_sub(KEPT_ENTRIES));
+        self.node.mut_store().compact(applied.0.saturating_sub(self.kept_entries));
     }
 
     /// Takes the snapshot that `LogEvent::StateWanted` has asked for.

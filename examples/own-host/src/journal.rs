@@ -45,19 +45,23 @@ pub struct Journal(Box<dyn Disk>);
 
 impl Journal {
     /// Locks the file and returns its records. A record that a power cut has torn ends the file, and is dropped.
+    /// Damage before the last record is an error, and leaves the file as it is.
     pub fn open<T: DeserializeOwned>(mut disk: impl Disk) -> io::Result<(Self, Vec<T>)> {
         disk.lock()?;
         let bytes = disk.read()?;
         let mut rest = &*bytes;
         let mut records = Vec::new();
-        while let Ok(((checksum, body), next)) = postcard::take_from_bytes::<(u32, &[u8])>(rest)
-            && !body.is_empty()
-            && checksum == crc32fast::hash(body)
-        {
+        while let Some((body, next)) = first_record(rest) {
             records.push(postcard::from_bytes(body).map_err(io::Error::other)?);
             rest = next;
         }
-        disk.truncate((bytes.len() - rest.len()) as u64)?;
+        let end = bytes.len() - rest.len();
+        // Only the last record can be torn, because each is fsynced before the next is written.
+        if (1..rest.len()).any(|at| first_record(&rest[at..]).is_some()) {
+            let message = format!("the journal is corrupt at byte {end}; replace this member");
+            return Err(io::Error::new(io::ErrorKind::InvalidData, message));
+        }
+        disk.truncate(end as u64)?;
         // The last process may have died between a write and its fsync.
         disk.sync()?;
         Ok((Self(Box::new(disk)), records))
@@ -71,4 +75,10 @@ impl Journal {
         self.0.append(&[header, body].concat())?;
         self.0.sync()
     }
+}
+
+/// The body of the first record and what follows it, if that record is intact.
+fn first_record(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+    let ((checksum, body), rest) = postcard::take_from_bytes::<(u32, &[u8])>(bytes).ok()?;
+    (!body.is_empty() && checksum == crc32fast::hash(body)).then_some((body, rest))
 }

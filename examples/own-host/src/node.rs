@@ -18,6 +18,7 @@ pub enum Event {
         request: Request,
     },
     Cancel(Ticket),
+    /// A message of a peer. Peers must be trusted: a forged message can change any lease, or make raft-rs panic.
     Message(Vec<u8>),
     Stop,
     /// The result of a [`Job`].
@@ -39,7 +40,8 @@ pub enum Action {
     Run(Job),
 }
 
-/// Disk I/O. It runs on another thread, so that a slow fsync delays no renew.
+/// Disk I/O. It runs on another thread, so that the loop never blocks. A slow fsync of the store delays only the renews
+/// of leases that it writes. One of the log delays all, because the messages of a ReadIndex round wait behind it.
 pub type Job = Box<dyn FnOnce() -> Event + Send>;
 
 pub struct Node {
@@ -67,6 +69,11 @@ impl Node {
         let store = Arc::new(Mutex::new(store));
         let journal = Arc::new(Mutex::new(journal));
         Ok(Self { replica, consensus, store, journal, jobs_in_flight: 0, is_stopping: false })
+    }
+
+    /// For tests; see [`Consensus::compact_eagerly`].
+    pub fn compact_eagerly(&mut self) {
+        self.consensus.compact_eagerly();
     }
 
     pub fn observe(&mut self, now: Instant, observer: impl Observer + 'static) {

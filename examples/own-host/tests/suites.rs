@@ -9,8 +9,8 @@ use std::time::Duration;
 use lessor::backend::BackendError;
 use lessor::driver::{Log, LogError, Runtime as _, TokioRuntime};
 use lessor::testing::{BackendSuite, LogGroup, group_suite};
-use lessor::{Confirmation, LogEvent, LogIndex, MemberId, Proposal, StateAt};
-use own_host::{Consensus, Record, Store, Task};
+use lessor::{Confirmation, LogEvent, LogIndex, MemberId, Proposal, Role, StateAt};
+use own_host::{Consensus, Journal, Record, Store, Task};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 const MEMBERS: [MemberId; 3] = [MemberId(1), MemberId(2), MemberId(3)];
@@ -18,12 +18,40 @@ const MEMBERS: [MemberId; 3] = [MemberId(1), MemberId(2), MemberId(3)];
 #[tokio::test(start_paused = true)]
 async fn log_keeps_its_contract() {
     for seed in 0..10 {
-        let pace = Duration::from_millis(50);
-        if let Err(violation) =
-            group_suite(&TokioRuntime::new(), Group::default(), pace, seed).await
-        {
-            panic!("seed {seed}: {violation}");
-        }
+        assert_eq!(warnings(EarlyRounds::Served, seed).await, [""; 0]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn suite_warns_of_a_lost_first_round() {
+    assert!(warnings(EarlyRounds::Dropped, 0).await[0].contains("rule `confirm`"));
+    assert_eq!(warnings(EarlyRounds::Queued, 0).await, [""; 0]);
+}
+
+async fn warnings(early_rounds: EarlyRounds, seed: u64) -> Vec<String> {
+    let group = Group(Arc::new(Mutex::new(Machines { early_rounds, ..Machines::default() })));
+    let result = group_suite(&TokioRuntime::new(), group, Duration::from_millis(50), seed).await;
+    result.unwrap_or_else(|violation| panic!("seed {seed}: {violation}")).warnings().to_vec()
+}
+
+#[test]
+fn only_the_last_record_may_be_damaged() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let open = || Journal::open::<String>(file.reopen().unwrap());
+    let read = || std::fs::read(&file).unwrap();
+    for _ in 0..3 {
+        open().unwrap().0.append(&"a record").unwrap();
+    }
+    let intact = read();
+    let last = intact.len() / 3 * 2;
+    for bit in 0..8 * intact.len() {
+        let mut damaged = intact.clone();
+        damaged[bit / 8] ^= 1 << (bit % 8);
+        std::fs::write(&file, &damaged).unwrap();
+        let records = open().ok().map(|(_, records)| records.len());
+        let expected =
+            if bit / 8 < last { (None, damaged) } else { (Some(2), intact[..last].to_vec()) };
+        assert_eq!((records, read()), expected, "bit {bit}");
     }
 }
 
@@ -42,7 +70,7 @@ fn program_fails_over() {
 }
 
 /// The disks and the network of all members.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 struct Group(Arc<Mutex<Machines>>);
 
 #[derive(Default)]
@@ -50,6 +78,16 @@ struct Machines {
     disks: BTreeMap<MemberId, Vec<Record>>,
     inboxes: BTreeMap<MemberId, UnboundedSender<Vec<u8>>>,
     isolated: Option<MemberId>,
+    early_rounds: EarlyRounds,
+}
+
+/// What becomes of a ReadIndex round before the first entry of its term is delivered. The last two imitate other hosts.
+#[derive(Clone, Copy, Default)]
+enum EarlyRounds {
+    #[default]
+    Served,
+    Queued,
+    Dropped,
 }
 
 impl LogGroup for Group {
@@ -64,7 +102,14 @@ impl LogGroup for Group {
         self.0.lock().unwrap().inboxes.insert(member, sender);
         // `start` replaces this, once it knows the applied index.
         let consensus = Consensus::open(member, &MEMBERS, &[], LogIndex(0))?;
-        Ok(Adapter { member, group: self.clone(), clock: TokioRuntime::new(), inbox, consensus })
+        Ok(Adapter {
+            member,
+            group: self.clone(),
+            clock: TokioRuntime::new(),
+            inbox,
+            consensus,
+            queued: None,
+        })
     }
 
     fn isolate(&mut self, member: Option<MemberId>) {
@@ -78,6 +123,8 @@ struct Adapter {
     clock: TokioRuntime,
     inbox: UnboundedReceiver<Vec<u8>>,
     consensus: Consensus,
+    /// Set from an election until its first entry.
+    queued: Option<Vec<Confirmation>>,
 }
 
 impl Log for Adapter {
@@ -85,6 +132,7 @@ impl Log for Adapter {
         let mut machines = self.group.0.lock().unwrap();
         let records = machines.disks.entry(self.member).or_default();
         self.consensus = Consensus::open(self.member, &MEMBERS, records, applied)?;
+        self.consensus.compact_eagerly();
         Ok(())
     }
 
@@ -93,7 +141,11 @@ impl Log for Adapter {
     }
 
     fn confirm(&mut self, confirmation: Confirmation) {
-        self.consensus.confirm(confirmation);
+        match (&mut self.queued, self.group.0.lock().unwrap().early_rounds) {
+            (None, _) | (_, EarlyRounds::Served) => self.consensus.confirm(confirmation),
+            (Some(queued), EarlyRounds::Queued) => queued.push(confirmation),
+            (Some(_), EarlyRounds::Dropped) => {}
+        }
     }
 
     fn applied(&mut self, applied: LogIndex) {
@@ -118,7 +170,18 @@ impl Log for Adapter {
             while let Some(task) = self.consensus.poll_task()? {
                 let mut machines = self.group.0.lock().unwrap();
                 match task {
-                    Task::Report(event) => return Ok(event),
+                    Task::Report(event) => {
+                        if let LogEvent::Role(Role::Leader { .. }) = event {
+                            self.queued = Some(Vec::new());
+                        } else if let LogEvent::Committed(_) = event {
+                            self.queued
+                                .take()
+                                .into_iter()
+                                .flatten()
+                                .for_each(|it| self.consensus.confirm(it));
+                        }
+                        return Ok(event);
+                    }
                     Task::Save(record) => {
                         machines.disks.entry(self.member).or_default().push(record);
                         self.consensus.handle_saved();

@@ -32,6 +32,7 @@ pub struct LogChecker {
     committed: BTreeMap<(Term, u64), LogIndex>,
     /// Each term's leader and barrier.
     leaders: BTreeMap<Term, (MemberId, LogIndex)>,
+    pub(super) warnings: Vec<String>,
 }
 
 /// What the checker has seen of one member.
@@ -200,6 +201,13 @@ impl LogViolation {
 }
 
 impl LogChecker {
+    /// The mistakes that [`group_suite`](super::group_suite) has found, and that delay the engine without making it
+    /// wrong.
+    #[must_use]
+    pub fn warnings(&self) -> &[String] {
+        &self.warnings
+    }
+
     /// Creates a checker. The log of each member begins after index 0.
     #[must_use]
     pub fn new() -> Self {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::future::{Future, poll_fn};
+use std::io::Write as _;
 use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;
@@ -9,7 +10,7 @@ use std::time::Duration;
 use super::log::{LogChecker, LogViolation};
 use crate::driver::{Log, LogError, LogEvent, Runtime};
 use crate::types::digest::mix;
-use crate::{Command, Confirmation, LogIndex, MemberId, Proposal, StateAt, Term};
+use crate::{Command, Confirmation, LogIndex, MemberId, Proposal, Role, StateAt, Term};
 
 /// Runs a random workload on a group's logs, and checks them against the contract of [`Log`]. It injects no faults;
 /// [`group_suite`] does.
@@ -74,6 +75,9 @@ pub trait LogGroup {
 /// As [`log_suite`], with restarts, partitions and resignations. After each fault the group must recover within 2,000
 /// times `pace`.
 ///
+/// A mistake that only delays the engine does not fail the suite. It is printed to standard error, and is among the
+/// result's [`warnings`](LogChecker::warnings).
+///
 /// The whole run takes some thousand times `pace`, so pause tokio's clock if the log allows.
 ///
 /// # Errors
@@ -112,6 +116,7 @@ pub async fn group_suite(
     }
     run.settle().await?;
     run.await_confirmation().await?;
+    run.check_first_round(&mut group).await?;
     Ok(run.checker)
 }
 
@@ -151,6 +156,8 @@ struct Run<'a, R, L> {
     host_state: Vec<u8>,
     /// The latest ReadIndex request that has succeeded.
     confirmed: Option<Confirmation>,
+    /// Whether a member sends a ReadIndex request as soon as it is told that it leads.
+    confirms_when_elected: bool,
 }
 
 impl<'a, R: Runtime, L: Log> Run<'a, R, L> {
@@ -166,6 +173,7 @@ impl<'a, R: Runtime, L: Log> Run<'a, R, L> {
             deferred: BTreeMap::new(),
             host_state,
             confirmed: None,
+            confirms_when_elected: false,
         }
     }
 
@@ -274,6 +282,32 @@ impl<'a, R: Runtime, L: Log> Run<'a, R, L> {
         Err(LogViolation::NoConfirmation { waited: self.timeout() })
     }
 
+    /// Warns if a new leader loses a ReadIndex request that precedes its first commit. The engine retries only after
+    /// its request timeout.
+    async fn check_first_round(
+        &mut self,
+        group: &mut impl LogGroup<Log = L>,
+    ) -> Result<(), LogViolation> {
+        let before = Confirmation(self.count);
+        self.confirms_when_elected = true;
+        self.restart(group, &self.members()).await?;
+        let (member, term) = self.settle().await?;
+        for _ in 0..ATTEMPTS {
+            if self.confirmed > Some(before) || self.leader() != Some((member, term)) {
+                return Ok(());
+            }
+            self.watch(10 * self.pace).await?;
+        }
+        let warning = format!(
+            "member {member} lost the first ReadIndex round of term {term}, so renews stall after an election (rule \
+             `confirm`); report `Leader` only once an entry of that term has committed, or queue the round until then"
+        );
+        // The test harness hides the `eprintln!` of a test that passes.
+        let _ = writeln!(std::io::stderr(), "warning: {warning}");
+        self.checker.warnings.push(warning);
+        Ok(())
+    }
+
     /// A member that has just lost its leadership may not know that yet, so it proposes in the last term that it led.
     fn propose(&mut self, member: MemberId) {
         let Some(term) = self.checker.last_led(member) else { return };
@@ -353,6 +387,9 @@ impl<'a, R: Runtime, L: Log> Run<'a, R, L> {
             }
             LogEvent::Confirmed { confirmation, committed } => {
                 self.confirmed = self.confirmed.max(committed.and(Some(*confirmation)));
+            }
+            LogEvent::Role(Role::Leader { .. }) if self.confirms_when_elected => {
+                self.confirm(member)
             }
             LogEvent::Committed(_) | LogEvent::Role(_) => {}
         }

@@ -81,7 +81,9 @@ async fn open(seat: &Seat) -> Result<Node, HostError> {
     let raft_file = File(seat.file("raft"));
     let id_salt = config.id_salt.unwrap_or_default();
     let open = move || Node::open(&config, member, &members, store, raft_file, id_salt);
-    seat.runtime().run_blocking(open).await
+    let mut node = seat.runtime().run_blocking(open).await?;
+    node.compact_eagerly();
+    Ok(node)
 }
 
 struct File(Mount);
