@@ -3,13 +3,17 @@
 use std::io;
 
 use lessor::backend::{HostTables, RedbBackend};
-use lessor::redb::{self, Database, ReadTransaction, TableDefinition, WriteTransaction};
+use lessor::redb::{
+    self, Database, MultimapTableDefinition, ReadTransaction, TableDefinition, WriteTransaction,
+};
 use lessor::redb::{ReadableDatabase as _, ReadableTable as _};
-use lessor::{HostCommand, Item, LeaseId, LogIndex, RangeDelete};
+use lessor::{HostCommand, LeaseId, LogIndex};
 use serde::{Deserialize, Serialize};
 
 /// Each value with the ID of its lease.
 const VALUES: TableDefinition<&str, (&str, Option<i64>)> = TableDefinition::new("values");
+/// The keys of each lease.
+const KEYS: MultimapTableDefinition<i64, &str> = MultimapTableDefinition::new("keys");
 
 /// The reply to a write that has applied.
 pub const WRITTEN: &[u8] = b"written";
@@ -24,20 +28,16 @@ pub struct Put {
 }
 
 impl Put {
-    /// The engine attaches a command's items even if the write then fails. So each lease has an item of its own for a
-    /// key, and the value records which of them it depends on.
+    /// The command has no items, because the engine would attach them even if the write fails.
     pub fn into_command(self, lease: Option<LeaseId>) -> HostCommand {
-        let items = Vec::from_iter(lease.map(|id| Item::from(format!("value/{id}/{}", self.key))));
         let payload = postcard::to_stdvec(&self).expect("it has only strings and a flag");
-        HostCommand { lease, items, payload }
+        HostCommand { lease, items: Vec::new(), payload }
     }
 }
 
 /// Adds the values to a store of leases.
 pub fn attach(store: RedbBackend) -> RedbBackend {
-    store
-        .host_tables(Values)
-        .range_deleter(|write, ended| delete(write, ended).map_err(|error| error.to_string()))
+    store.host_tables(Values)
 }
 
 /// Reads this member's copy, which may be stale.
@@ -48,16 +48,20 @@ pub fn get(database: &Database, key: &str) -> Result<Option<String>, redb::Error
     }
 }
 
-fn delete(
+/// Writes a value, and moves its key from the previous value's lease to this one's.
+fn insert(
     write: &WriteTransaction,
-    RangeDelete { lease, items }: &RangeDelete,
+    key: &str,
+    value: &str,
+    lease: Option<i64>,
 ) -> Result<(), redb::Error> {
     let mut values = write.open_table(VALUES)?;
-    let prefix = format!("value/{lease}/");
-    for key in items.iter().filter_map(|it| str::from_utf8(it.key()).ok()?.strip_prefix(&prefix)) {
-        if values.get(key)?.is_some_and(|it| it.value().1 == Some(lease.get())) {
-            values.remove(key)?;
-        }
+    let mut keys = write.open_multimap_table(KEYS)?;
+    if let Some(previous) = values.insert(key, (value, lease))?.and_then(|it| it.value().1) {
+        keys.remove(previous, key)?;
+    }
+    if let Some(lease) = lease {
+        keys.insert(lease, key)?;
     }
     Ok(())
 }
@@ -77,12 +81,23 @@ impl HostTables for Values {
         let Ok(Put { key, value, if_absent }) = postcard::from_bytes(&command.payload) else {
             return Ok(b"malformed".to_vec());
         };
-        let mut values = write.open_table(VALUES)?;
-        if if_absent && values.get(&*key)?.is_some() {
+        if if_absent && write.open_table(VALUES)?.get(&*key)?.is_some() {
             return Ok(b"exists".to_vec());
         }
-        values.insert(&*key, (&*value, command.lease.map(LeaseId::get)))?;
+        insert(write, &key, &value, command.lease.map(LeaseId::get))?;
         Ok(WRITTEN.to_vec())
+    }
+
+    fn delete_values_of(
+        &mut self,
+        write: &WriteTransaction,
+        lease: LeaseId,
+    ) -> Result<(), redb::Error> {
+        let mut values = write.open_table(VALUES)?;
+        for key in write.open_multimap_table(KEYS)?.remove_all(lease.get())? {
+            values.remove(key?.value())?;
+        }
+        Ok(())
     }
 
     fn save(&mut self, read: &ReadTransaction) -> Result<Vec<u8>, redb::Error> {
@@ -102,11 +117,11 @@ impl HostTables for Values {
 
     fn restore(&mut self, write: &WriteTransaction, mut saved: &[u8]) -> Result<(), redb::Error> {
         write.delete_table(VALUES)?;
-        let mut values = write.open_table(VALUES)?;
+        write.delete_multimap_table(KEYS)?;
         while !saved.is_empty() {
             let row: Row;
             (row, saved) = postcard::take_from_bytes(saved).map_err(io::Error::other)?;
-            values.insert(&*row.0, (&*row.1, row.2))?;
+            insert(write, &row.0, &row.1, row.2)?;
         }
         Ok(())
     }

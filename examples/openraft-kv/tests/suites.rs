@@ -30,6 +30,10 @@ impl HostValues<RedbBackend> for Values {
     fn get(&self, store: &mut RedbBackend, key: &str) -> Result<Option<String>, BackendError> {
         values::get(&store.database(), key).map_err(BackendError::other)
     }
+
+    fn deletes_by_lease(&self) -> bool {
+        true
+    }
 }
 
 #[test]

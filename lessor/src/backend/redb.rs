@@ -380,6 +380,9 @@ impl RedbBackend {
                 tables.close();
                 host.apply(&write, *index, command)?;
             }
+            if let Change::Write(Write::DeleteLease(id)) = change {
+                host.delete_lease(&write, *id)?;
+            }
             if let Change::Write(Write::PutItem(item, _)) = change {
                 undeleted_then.forget(&write, item).map_err(failed)?;
             }

@@ -26,7 +26,8 @@ impl BackendViolation {
 
 /// How [`BackendSuite`] writes and reads the values that a host keeps with its leases.
 ///
-/// Your store must delete a value exactly when a `RangeDelete` contains an item of the command that last wrote it.
+/// Your store must delete a value exactly when a `RangeDelete` contains an item of the command that last wrote it,
+/// unless it [deletes by lease](Self::deletes_by_lease).
 pub trait HostValues<B> {
     /// Builds your host command that sets a key, whether the key exists or not.
     fn put(&self, key: &str, value: &str, lease: Option<LeaseId>) -> HostCommand;
@@ -41,6 +42,12 @@ pub trait HostValues<B> {
     ///
     /// Any error of the store, which fails the suite.
     fn get(&self, store: &mut B, key: &str) -> Result<Option<String>, BackendError>;
+
+    /// Whether your commands have no items, and your store deletes a value at the `DeleteLease` of the lease that it was
+    /// last written with. The default is false.
+    fn deletes_by_lease(&self) -> bool {
+        false
+    }
 }
 
 /// Commits a random workload to a store, and checks it against the contract of [`Backend`].
@@ -110,7 +117,8 @@ impl<'a, B: Backend> BackendSuite<'a, B> {
             |key: &str, value: &str, lease| values.expect("it has values").put(key, value, lease);
         let commands =
             if values.is_some() { Commands::Puts(&put) } else { Commands::Examples(examples) };
-        let model = Model::new(commands, seed);
+        let mut model = Model::new(commands, seed);
+        model.deletes_by_lease = values.is_some_and(HostValues::deletes_by_lease);
         let mut run = Run { open, values, checks_lock, model, salt: None };
         let store = run.random_steps()?;
         if has_large_cases { run.large_cases(store, max_item_bytes) } else { Ok(()) }

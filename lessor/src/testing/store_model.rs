@@ -40,6 +40,7 @@ pub(super) struct Model<'a> {
     pub(super) values: BTreeMap<&'static str, Value>,
     /// The index of each put in the last transaction, and the value that it has replaced.
     pub(super) puts: Vec<(LogIndex, Value)>,
+    pub(super) deletes_by_lease: bool,
     commands: Commands<'a>,
     seed: u64,
     draws: u64,
@@ -51,6 +52,7 @@ pub(super) struct Value {
     pub(super) text: Option<String>,
     /// The items whose range delete removes the value.
     items: Vec<Item>,
+    lease: Option<LeaseId>,
     pub(super) cause: &'static str,
 }
 
@@ -63,6 +65,7 @@ impl<'a> Model<'a> {
             applied: LogIndex(0),
             values: values.into(),
             puts: Vec::new(),
+            deletes_by_lease: false,
             commands,
             seed,
             draws: 0,
@@ -170,6 +173,13 @@ impl<'a> Model<'a> {
                         value.cause = "its item was detached, which deletes no value";
                     }
                 }
+                if let Write::DeleteLease(id) = write
+                    && self.deletes_by_lease
+                {
+                    for value in self.values.values_mut().filter(|it| it.lease == Some(id)) {
+                        *value = Value { cause: "its lease was deleted", ..Value::default() };
+                    }
+                }
                 Change::Write(write)
             }
             Effect::RangeDelete(delete) => {
@@ -219,6 +229,7 @@ impl<'a> Model<'a> {
                 let text = format!("v{}", self.applied.0);
                 let command = put(key, &text, (self.below(5) > 0).then_some(id));
                 let value = Value {
+                    lease: command.lease,
                     text: Some(text),
                     items: command.items.clone(),
                     cause: "a command has put it",

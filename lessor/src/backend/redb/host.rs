@@ -8,7 +8,7 @@ use redb::{ReadTransaction, WriteTransaction};
 
 use super::error::{panic_message, redb_error};
 use crate::backend::error::BackendError;
-use crate::{Change, HostCommand, LogIndex};
+use crate::{Change, HostCommand, LeaseId, LogIndex};
 
 /// The host's state machine: its own tables, changed by [commands](crate::HostCommand) in the lease
 /// log.
@@ -84,6 +84,22 @@ pub trait HostTables: Send + 'static {
         command: &HostCommand,
     ) -> Result<Vec<u8>, redb::Error>;
 
+    /// Deletes the values of a lease that has ended, in the transaction of its revoke. Unlike the range deleter, it is
+    /// also called for a lease without items, so tables that know each value's lease need no items. The default does
+    /// nothing.
+    ///
+    /// # Errors
+    ///
+    /// A storage error.
+    fn delete_values_of(
+        &mut self,
+        write: &WriteTransaction,
+        lease: LeaseId,
+    ) -> Result<(), redb::Error> {
+        let _ = (write, lease);
+        Ok(())
+    }
+
     /// Serializes these tables into a snapshot for a lagging member. It may be called before any
     /// command has created a table.
     ///
@@ -148,6 +164,17 @@ impl<'a> Commands<'a> {
         let reply = self.tables()?.apply(write, index, command);
         self.replies.push((index, reply.map_err(|error| host_error(self.path, "apply", error))?));
         Ok(())
+    }
+
+    pub(super) fn delete_lease(
+        &mut self,
+        write: &WriteTransaction,
+        lease: LeaseId,
+    ) -> Result<(), BackendError> {
+        let Some(tables) = &mut self.tables else { return Ok(()) };
+        tables
+            .delete_values_of(write, lease)
+            .map_err(|error| host_error(self.path, "delete_values_of", error))
     }
 
     /// Replaces the host's tables by a snapshot.
