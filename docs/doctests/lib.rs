@@ -35,6 +35,9 @@ mod host_keys {}
 #[doc = include_str!("../use/own-log.md")]
 mod own_log {}
 
+#[doc = include_str!("../use/bare-core.md")]
+mod bare_core {}
+
 #[doc = include_str!("../operate/cluster.md")]
 mod cluster {}
 

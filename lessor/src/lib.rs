@@ -30,14 +30,25 @@
 //! If you know etcd's package, its `Lessor` interface is `driver::Handle` here. You can search these docs for etcd's
 //! names, and `docs/use/etcd-lease.md` in the repository has a program that uses them all.
 //!
+//! # Which type to use
+//!
+//! | You already have | Use | Guide in the repository |
+//! |---|---|---|
+//! | nothing but tokio | `open` | `docs/use/embedding.md` |
+//! | a store with its own apply loop and snapshots, or no `std` | [`Lessor`] | `docs/use/bare-core.md` |
+//! | a consensus library that you drive from an event loop | `Replica` | `docs/use/own-host.md` |
+//! | a consensus library with tokio tasks of its own | `driver::Bridge` | `docs/use/own-log.md` |
+//!
+//! With the last two, every write becomes a command of the engine. With `Lessor`, your log and your writes stay as they are.
+//!
 //! # Layers
 //!
 //! ```text
-//!               commands, time                    requests                       calls
-//!   any host ──────────────────▶ Lessor ◀──────────────────  Member  ◀────────────────── Driver ◀── Handle
-//!            ◀────────────────── (core) ──────────────────▶ (sans-IO) ──────────────────▶ (async)
-//!                  effects                        effects                       outputs      │
-//!                                                                    Runtime, Backend, Log ◀─┘
+//!               commands, time        commands     inputs        inputs       calls
+//!   any host ────────────────▶ Lessor ◀──── Member ◀──── Replica ◀──── Driver ◀──── Handle
+//!            ◀──────────────── (core) ────▶        ────▶ (sans-IO) ──▶ (async)
+//!                  effects            effects      outputs                │
+//!                                                 Runtime, Backend, Log ◀─┘
 //! ```
 //!
 //! - [`Lessor`] is the state machine: `no_std` with `alloc`, no clock, I/O, thread, lock or random
@@ -60,22 +71,25 @@
 //! 2. **Drain after each call.** Take [`poll_effect`](Lessor::poll_effect) until it is `None`, in order.
 //! 3. **One drain, one transaction.** Its [`Write`](Effect::Write)s, [`RangeDelete`](Effect::RangeDelete)s and
 //!    [`Host`](Effect::Host) commands are made durable together, in their order, with the applied index if there is a
-//!    log.
+//!    log. A host that replays its log from a [`snapshot`](Lessor::snapshot) need not store the writes.
 //! 4. **Respond after the commit.** [`Renewed`](Effect::Renewed) and the results of [`apply`](Lessor::apply) are sent
 //!    only when that transaction is durable. [`try_renew`](Lessor::try_renew) returns most responses without an effect.
 //! 5. **Expired is a request.** For each lease of an [`Expired`](Effect::Expired) batch, apply a [`Command::Revoke`].
 //!    Until then the lease and its items exist, and a lease that is not revoked is emitted again.
-//!    [`Checkpoint`](Effect::Checkpoint) is a request of the same kind.
+//!    [`Checkpoint`](Effect::Checkpoint) is a request of the same kind. A replicated host proposes both, and applies
+//!    them only if they commit in the term that proposed them, in order and at most once.
 //! 6. **Wake the lessor.** Call [`handle_timeout`](Lessor::handle_timeout) when the clock reaches
 //!    [`poll_timeout`](Lessor::poll_timeout). An early call does nothing, and a late call only delays what is due.
 //! 7. **Only the primary tracks expiry.** [`promote`](Lessor::promote) one member, once it has applied every entry of
-//!    earlier terms. [`demote`](Lessor::demote) it as soon as its leadership is in doubt.
-//! 8. **After a restart** pass the stored state to [`recover`](Lessor::recover), then promote. Every lease then starts
-//!    with the time that it had left at its last checkpoint, or else its full TTL, because deadlines are not stored.
-//! 9. **Replicas apply the same commands in the same order.** Renew, promote, demote and time are
-//!    local. Members that have applied the same log have the same [`digest`](Lessor::digest).
+//!    earlier terms, and once in a term. [`demote`](Lessor::demote) it as soon as its leadership is in doubt, and between
+//!    two terms.
+//! 8. **After a restart** pass the stored state to [`recover`](Lessor::recover), and promote by rule 7. Every lease then
+//!    starts with the time that it had left at its last checkpoint, or else its full TTL, because deadlines are not stored.
+//! 9. **Replicas apply the same commands in the same order.** They then have the same
+//!    [`digest`](Lessor::digest). A renew is no command, but it is a linearizable read: **answer it only after a quorum
+//!    has confirmed this member's leadership**, or a deposed primary keeps a second holder alive.
 //!
-//! Steps 3 to 5 and 7 to 9 are what [`Member`] does for a host that has a log.
+//! [`Member`] keeps rules 3 to 5 and 7 to 9 for its host. `docs/use/bare-core.md` shows how to keep them yourself.
 //!
 //! # A host in twenty lines
 //!

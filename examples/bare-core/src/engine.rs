@@ -3,23 +3,13 @@
 use std::collections::BTreeMap;
 use std::mem::take;
 
-use lessor::{Command, Config, Effect, Error, Instant, LeaseId, LeaseStatus, Lessor, LogIndex};
-use lessor::{Request, Response, Ticket, TimeToLive, Ttl, Write};
+use lessor::{Command, Config, Effect, Error, Instant, LeaseId, Lessor, LogIndex};
+use lessor::{Request, Response, Ticket, Ttl, Write};
 use lessor_sim::host::HostError;
-use tokio::sync::oneshot;
 
 use crate::bug::Bug;
+use crate::call::{Call, has_empty_item, read};
 use crate::journal::{Row, Stored};
-
-type Reply = oneshot::Sender<Result<Response, Error>>;
-
-/// A client's request in the inbox.
-pub(crate) struct Call {
-    pub(crate) request: Request,
-    /// When the request entered the inbox.
-    pub(crate) arrived: Instant,
-    pub(crate) reply: Reply,
-}
 
 pub(crate) struct Engine {
     lessor: Lessor,
@@ -29,9 +19,9 @@ pub(crate) struct Engine {
     stored_index: LogIndex,
     rows: Vec<Row>,
     /// Responses that wait for the commit of `rows`.
-    responses: Vec<(Reply, Result<Response, Error>)>,
+    responses: Vec<(Call, Result<Response, Error>)>,
     /// Renews that the core has yet to answer.
-    renews: BTreeMap<Ticket, Reply>,
+    renews: BTreeMap<Ticket, Call>,
     last_ticket: u64,
     bug: Option<Bug>,
 }
@@ -73,16 +63,16 @@ impl Engine {
         self.lessor.poll_timeout().unwrap_or(Instant::MAX)
     }
 
-    pub(crate) fn handle_call(&mut self, now: Instant, Call { request, arrived, reply }: Call) {
-        let arrived = if self.bug == Some(Bug::LateRenews) { now } else { arrived };
-        let lease = request.lease();
-        if let Request::Renew { id } = request {
+    pub(crate) fn handle_call(&mut self, now: Instant, call: Call) {
+        let arrived = if self.bug == Some(Bug::LateRenews) { now } else { call.arrived };
+        let lease = call.request.lease();
+        if let Request::Renew { id } = call.request {
             self.last_ticket += 1;
-            self.renews.insert(Ticket(self.last_ticket), reply);
+            self.renews.insert(Ticket(self.last_ticket), call);
             self.lessor.renew_received_at(now, arrived, Ticket(self.last_ticket), id);
         } else {
-            let response = self.serve(now, request);
-            self.responses.push((reply, response));
+            let response = self.serve(now, call.request.clone());
+            self.responses.push((call, response));
         }
         self.drain_effects(now);
         if self.bug == Some(Bug::StoredDeadline)
@@ -104,11 +94,6 @@ impl Engine {
     fn serve(&mut self, now: Instant, request: Request) -> Result<Response, Error> {
         let applied = |index| Response::Applied { index };
         let lessor = &mut self.lessor;
-        let time_to_live = |id| {
-            let lease = lessor.lookup(id)?;
-            let remaining = lessor.remaining(now, id)?;
-            Some(TimeToLive { record: lease.record, remaining, items: lease.items })
-        };
         match request {
             Request::Promote => {
                 lessor.promote(now, self.config.extend);
@@ -132,11 +117,7 @@ impl Engine {
                 None => self.grant(now, request.lease(), ttl),
             },
             Request::Revoke { id } => self.apply(now, Command::Revoke { id }).map(applied),
-            Request::Attach { items, .. } | Request::Claim { items, .. }
-                if items.iter().any(|item| item.key().is_empty()) =>
-            {
-                Err(Error::EmptyItem)
-            }
+            request if has_empty_item(&request) => Err(Error::EmptyItem),
             Request::Attach { id, items } => {
                 self.apply(now, Command::Attach { id, items }).map(applied)
             }
@@ -150,23 +131,7 @@ impl Engine {
                 let index = self.apply(now, Command::Host(Box::new(command)))?;
                 Ok(Response::Host { index, reply: Vec::new() })
             }
-            Request::TimeToLive { id } => Ok(Response::TimeToLive(time_to_live(id))),
-            Request::Lookup { id } => Ok(Response::Lookup(time_to_live(id).map(
-                |TimeToLive { record, remaining, .. }| LeaseStatus {
-                    record,
-                    remaining,
-                    items: lessor.items(id).cloned().collect(),
-                },
-            ))),
-            Request::Items { id, after, limit } => {
-                let page = lessor.items_after(id, after.as_ref()).take(limit).cloned();
-                Ok(Response::Items(lessor.lookup(id).map(|_| page.collect())))
-            }
-            Request::Leases { order, after, limit } => {
-                Ok(Response::Leases(lessor.leases(order, after.as_ref(), limit)))
-            }
-            Request::LeaseOf { item } => Ok(Response::LeaseOf(lessor.lease_of(&item))),
-            Request::Renew { .. } => unreachable!("the core answers a renew with an effect"),
+            request => Ok(read(lessor, now, &request)),
         }
     }
 
@@ -211,8 +176,8 @@ impl Engine {
                     self.apply(now, Command::Checkpoint { checkpoints }).expect("it cannot fail");
                 }
                 Effect::Renewed { ticket, result } => {
-                    let reply = self.renews.remove(&ticket).expect("a ticket returns once");
-                    self.responses.push((reply, result.map(|ttl| Response::Renewed { ttl })));
+                    let call = self.renews.remove(&ticket).expect("a ticket returns once");
+                    self.responses.push((call, result.map(|ttl| Response::Renewed { ttl })));
                 }
                 // This host keeps no values with its keys.
                 Effect::Host(_) => {}
@@ -240,9 +205,8 @@ impl Engine {
     }
 
     pub(crate) fn respond(&mut self) {
-        for (reply, response) in self.responses.drain(..) {
-            // The client may have given up.
-            let _ = reply.send(response);
+        for (call, response) in self.responses.drain(..) {
+            call.respond(response);
         }
     }
 }

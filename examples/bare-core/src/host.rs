@@ -1,16 +1,12 @@
 //! The event loop: call the core, collect its effects, commit them, and only then respond.
 
-use std::sync::Arc;
-use std::time::Duration;
-
-use lessor::RequestError;
-use lessor::driver::{CallError, Runtime};
+use lessor::driver::Runtime;
 use lessor_sim::host::{Guarantees, Host, HostError, Seat};
-use tokio::sync::{mpsc, oneshot};
 
 use crate::bug::Bug;
-use crate::engine::{Call, Engine};
-use crate::journal::{Journal, Stored};
+use crate::call;
+use crate::engine::Engine;
+use crate::journal::Journal;
 
 pub(crate) struct BareCore {
     pub(crate) bug: Option<Bug>,
@@ -24,19 +20,9 @@ impl Host for BareCore {
 
     async fn run(&self, seat: Seat) -> Result<(), HostError> {
         let runtime = seat.runtime();
-        let (journal, stored) = open(&seat).await?;
+        let (journal, stored) = Journal::open(&runtime, || seat.disk()).await?;
         let mut engine = Engine::recover(runtime.now(), seat.config(), &stored, self.bug)?;
-        let (sender, mut inbox) = mpsc::unbounded_channel();
-        let clock = seat.runtime();
-        seat.serve_with(move |request| {
-            let (reply, response) = oneshot::channel();
-            // If the loop ends, it drops the reply, and the request's outcome is unknown.
-            let _ = sender.send(Call { request, arrived: clock.now(), reply });
-            async {
-                let response = response.await.map_err(|_| RequestError::Unknown);
-                response.and_then(|it| Ok(it?)).map_err(CallError::Request)
-            }
-        });
+        let mut inbox = call::serve(&seat);
         loop {
             // Take every call that waits, so that no timely renew stays behind an expiry.
             let mut calls = Vec::new();
@@ -59,17 +45,5 @@ impl Host for BareCore {
             }
             engine.respond();
         }
-    }
-}
-
-/// Opens the journal. It waits for the file lock, which the commit of an aborted engine may still hold.
-async fn open(seat: &Seat) -> Result<(Arc<Journal>, Stored), HostError> {
-    loop {
-        let runtime = seat.runtime();
-        let disk = seat.disk();
-        if let Some((journal, stored)) = runtime.run_blocking(|| Journal::open(disk)).await? {
-            return Ok((Arc::new(journal), stored));
-        }
-        runtime.sleep_until(runtime.now().saturating_add(Duration::from_millis(100))).await;
     }
 }

@@ -1,14 +1,17 @@
 //! The file format: an append-only journal with one record per transaction.
 //!
 //! A record is a length, a checksum and rows. A row is a tag and its fields. All numbers are 64 bits, little-endian.
-//! A real host would also compact the file, and tell corruption from a torn last record.
+//! A real host would also compact the file.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Bound::Unbounded;
+use std::sync::Arc;
+use std::time::Duration;
 
+use lessor::driver::Runtime as _;
 use lessor::{Digest, Instant, Item, LeaseId, LeaseRecord, LogIndex, Snapshot, Ttl, Write};
-use lessor_sim::host::{HostError, Mount, StorageBackend as _};
+use lessor_sim::host::{HostError, Mount, SimRuntime, StorageBackend as _};
 
 /// The locked file.
 pub(crate) struct Journal {
@@ -22,6 +25,8 @@ pub(crate) enum Row {
     Applied(LogIndex, Digest),
     /// A lease's deadline. Only the bug `stored-deadline` writes this row.
     Deadline(LeaseId, Instant),
+    /// Deletes everything, before the rows of a snapshot.
+    Reset,
 }
 
 /// The state after all complete records.
@@ -34,8 +39,22 @@ pub(crate) struct Stored {
 }
 
 impl Journal {
+    /// Opens the journal. It waits for the file lock, which the commit of an aborted engine may still hold.
+    pub(crate) async fn open(
+        runtime: &SimRuntime,
+        file: impl Fn() -> Mount,
+    ) -> Result<(Arc<Self>, Stored), HostError> {
+        loop {
+            let disk = file();
+            if let Some((journal, stored)) = runtime.run_blocking(|| Self::try_open(disk)).await? {
+                return Ok((Arc::new(journal), stored));
+            }
+            runtime.sleep_until(runtime.now().saturating_add(Duration::from_millis(100))).await;
+        }
+    }
+
     /// Locks the file, and replays its records. Returns `None` if the file is already locked.
-    pub(crate) fn open(disk: Mount) -> Result<Option<(Self, Stored)>, HostError> {
+    fn try_open(disk: Mount) -> Result<Option<(Self, Stored)>, HostError> {
         if !disk.try_lock_range(Unbounded, Unbounded)? {
             return Ok(None);
         }
@@ -49,6 +68,11 @@ impl Journal {
                 stored.apply(rows.row().ok_or("the journal has a malformed row")?);
             }
             rest = next;
+        }
+        // Only the last record can be torn, because each is fsynced before the next is written.
+        if (1..rest.0.len()).any(|at| Reader(&rest.0[at..]).record().is_some()) {
+            let at = bytes.len() - rest.0.len();
+            return Err(format!("the journal is corrupt at byte {at}; restore a backup").into());
         }
         if !rest.0.is_empty() {
             // A power cut tore this record, so it was never acknowledged.
@@ -90,6 +114,7 @@ impl Stored {
             Row::Write(Write::DeleteLease(id)) => drop(self.leases.remove(&id)),
             Row::Write(Write::PutItem(item, id)) => drop(self.items.insert(item, id)),
             Row::Write(Write::DeleteItem(item)) => drop(self.items.remove(&item)),
+            Row::Reset => *self = Self::default(),
             Row::Applied(index, digest) => self.applied = Some((index, digest)),
             Row::Deadline(id, deadline) => drop(self.deadlines.insert(id, deadline)),
         }
@@ -111,6 +136,7 @@ impl Row {
             Self::Write(Write::DeleteItem(item)) => [numbers(&[4]), key(item)].concat(),
             Self::Applied(index, digest) => numbers(&[5, index.0, digest.as_u64()]),
             Self::Deadline(id, deadline) => numbers(&[6, number(id), deadline.as_nanos()]),
+            Self::Reset => numbers(&[7]),
         }
     }
 }
@@ -145,6 +171,7 @@ impl<'a> Reader<'a> {
             4 => Row::Write(Write::DeleteItem(self.item()?)),
             5 => Row::Applied(LogIndex(self.number()?), Digest::from_u64(self.number()?)),
             6 => Row::Deadline(self.id()?, Instant::from_nanos(self.number()?)),
+            7 => Row::Reset,
             _ => return None,
         })
     }
@@ -176,4 +203,30 @@ fn checksum(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
         (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use lessor_sim::env::disk::FaultyDisk;
+
+    use super::*;
+
+    #[test]
+    fn only_the_last_record_may_be_damaged() {
+        const RECORD: u64 = 40;
+        for at in 0..2 * RECORD {
+            let disk = FaultyDisk::default();
+            let (journal, _) = Journal::try_open(disk.mount()).unwrap().unwrap();
+            for index in [1, 2] {
+                journal.commit(&[Row::Applied(LogIndex(index), Digest::default())]).unwrap();
+            }
+            let mut byte = [0];
+            journal.disk.read(at, &mut byte).unwrap();
+            journal.disk.write(at, &[byte[0] ^ 1]).unwrap();
+            drop(journal);
+            let opens = Journal::try_open(disk.mount()).is_ok();
+            let expected = if at < RECORD { (false, 2 * RECORD) } else { (true, RECORD) };
+            assert_eq!((opens, disk.mount().len().unwrap()), expected, "byte {at}");
+        }
+    }
 }

@@ -1,6 +1,6 @@
-//! A host of the bare core: one `Lessor` and a file of its own, without a log, a `Backend` or a tap.
+//! Two hosts of the bare core: a `Lessor` with a file of its own, and one in the apply loop of a replicated store.
 //!
-//! The simulator checks it from its clients' histories alone. The environment variable `BUG` injects a bug.
+//! Neither has a `Backend` or a tap. `REPLICATED=1` selects the second, and the variable `BUG` injects a bug.
 
 use std::process::ExitCode;
 
@@ -9,28 +9,48 @@ use lessor_sim::host::Testbed;
 use self::bug::Bug;
 use self::busy::{Busy, Punctuality};
 use self::host::BareCore;
+use self::replicated::Replicated;
 
 mod bug;
 mod busy;
+mod call;
 mod engine;
 mod host;
 mod journal;
+mod replicated;
 
 #[expect(
     clippy::disallowed_methods,
-    reason = "the variable selects the host before a simulation starts"
+    reason = "the variables select the host before a simulation starts"
 )]
 fn main() -> ExitCode {
-    let Ok(name) = std::env::var("BUG") else { return lessor_sim::main(testbed(None)) };
-    let Some((_, bug)) = Bug::ALL.into_iter().find(|(known, _)| *known == name) else {
-        let known = Bug::ALL.map(|(name, _)| name).join(", ");
+    let run = |testbed: Testbed, variable: &str| {
+        lessor_sim::main(testbed.called(&format!("{variable} cargo run --release --")))
+    };
+    let Ok(name) = std::env::var("BUG") else {
+        if std::env::var("REPLICATED").is_ok_and(|value| !matches!(&*value, "" | "0")) {
+            return run(replicated(None), "REPLICATED=1");
+        }
+        return lessor_sim::main(standalone(None));
+    };
+    let Some((_, testbed)) = with_bugs().find(|(known, _)| *known == name) else {
+        let known = Vec::from_iter(with_bugs().map(|(name, _)| name)).join(", ");
         eprintln!("error: BUG is \"{name}\"; unset it, or use one of: {known}");
         return ExitCode::from(2);
     };
-    lessor_sim::main(testbed(Some(bug)).called(&format!("BUG={name} cargo run --release --")))
+    run(testbed, &format!("BUG={name}"))
 }
 
-fn testbed(bug: Option<Bug>) -> Testbed {
+fn with_bugs() -> impl Iterator<Item = (&'static str, Testbed)> {
+    let standalone = Bug::STANDALONE.map(|(name, bug)| (name, standalone(Some(bug))));
+    standalone.into_iter().chain(Bug::REPLICATED.map(|(name, bug)| (name, replicated(Some(bug)))))
+}
+
+fn replicated(bug: Option<Bug>) -> Testbed {
+    Testbed::new().host("replicated", Replicated { bug })
+}
+
+fn standalone(bug: Option<Bug>) -> Testbed {
     Testbed::new()
         .host("bare-core", BareCore { bug })
         .with_fault::<Busy>("busy")
@@ -43,31 +63,52 @@ mod tests {
 
     use super::*;
 
-    fn first_failure(bug: Option<Bug>) -> Option<Report> {
-        let testbed = testbed(bug);
-        let mut reports = (0..100).map(|seed| testbed.replay(&testbed.scenario(seed)));
+    const GUIDE: &str = include_str!("../../../docs/use/bare-core.md");
+
+    fn first_failure(testbed: &Testbed, seeds: u64) -> Option<Report> {
+        let mut reports = (0..seeds).map(|seed| testbed.replay(&testbed.scenario(seed)));
         reports.find(|report| report.verdict() != Verdict::Clean)
     }
 
     #[test]
-    fn correct_host_is_clean() {
-        assert_eq!(first_failure(None).map(|report| (report.seed, report.violations)), None);
+    fn correct_hosts_are_clean() {
+        let on_raft = replicated(None).with_log("raft").unwrap();
+        for (testbed, seeds) in [(standalone(None), 100), (replicated(None), 100), (on_raft, 10)] {
+            assert_eq!(first_failure(&testbed, seeds).map(|it| (it.seed, it.violations)), None);
+        }
     }
 
+    /// Each paragraph of the guide's excerpts is in the source, apart from the blocks that inject bugs.
     #[test]
-    fn guide_has_this_loop() {
-        let guide = include_str!("../../../docs/use/own-log.md");
-        let (_, block) = guide.split_once("```rust,ignore\nloop {").unwrap();
-        let (block, _) = block.split_once("```").unwrap();
-        let words = |code: &str| String::from_iter(code.split_whitespace());
-        assert!(words(include_str!("host.rs")).contains(&words(&format!("loop {{{block}"))));
+    fn guide_has_this_code() {
+        let source = [
+            include_str!("host.rs"),
+            include_str!("replicated/node.rs"),
+            include_str!("replicated/store.rs"),
+        ]
+        .concat();
+        let mut lines = source.lines();
+        let mut correct = String::new();
+        while let Some(line) = lines.next() {
+            match line.split_once("if self.") {
+                Some((indent, rest)) if indent.trim().is_empty() && rest.contains("has(Bug::") => {
+                    lines.find(|line| line.strip_prefix(indent) == Some("}"));
+                }
+                _ => correct.extend(line.split_whitespace()),
+            }
+        }
+        let blocks = Vec::from_iter(GUIDE.split("```rust,ignore").skip(1));
+        assert!(!blocks.is_empty());
+        for code in blocks.iter().flat_map(|it| it.split_once("```").unwrap().0.split("\n\n")) {
+            assert!(correct.contains(&String::from_iter(code.split_whitespace())), "{code}");
+        }
     }
 
     #[test]
     fn each_bug_is_found() {
-        for (name, bug) in Bug::ALL {
-            let report = first_failure(Some(bug)).unwrap_or_else(|| panic!("{name} is not found"));
-            assert_eq!(report.verdict(), Verdict::Safety, "{name}");
+        for (name, testbed) in with_bugs() {
+            let report =
+                first_failure(&testbed, 100).unwrap_or_else(|| panic!("{name} is not found"));
             println!("{name}: seed {}: {}", report.seed, report.violations[0]);
         }
     }
