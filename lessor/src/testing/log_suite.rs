@@ -389,7 +389,7 @@ impl<'a, R: Runtime, L: Log> Run<'a, R, L> {
                 self.confirmed = self.confirmed.max(committed.and(Some(*confirmation)));
             }
             LogEvent::Role(Role::Leader { .. }) if self.confirms_when_elected => {
-                self.confirm(member)
+                self.confirm(member);
             }
             LogEvent::Committed(_) | LogEvent::Role(_) => {}
         }

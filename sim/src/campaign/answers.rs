@@ -122,7 +122,7 @@ impl Answer {
             let share = within.count() as f64 / (missed.len() + met.len()) as f64;
             let count = group.len() as f64;
             // This bounds the probability that so many random seeds lie within such a share of all.
-            count * share.powf(count - 1.0) < SIGNIFICANCE
+            count * (1..group.len()).map(|_| share).product::<f64>() < SIGNIFICANCE
         };
         let orders: f64 =
             (1..=missed.len()).map(|it| (met.len() + it) as f64 / it as f64).product();

@@ -737,7 +737,10 @@ mod tests {
         let found = shrunk.scenario;
         assert!(shrunk.complete);
         assert_eq!((found.steps.len(), found.members, found.herds.len()), (3, 1, 0), "{found:?}");
-        assert_eq!((found.log, &found.config.all.extend), (DELAYS, &Config::default().extend));
+        assert_eq!(
+            (found.log, found.config.all.extend),
+            (DELAYS, found.upkeep.default_config().extend)
+        );
         assert_eq!(found.steps[2].at, Duration::ZERO);
         assert_eq!(found.duration, Duration::from_secs(1));
         assert!(found.twins && found.commits_twice, "what judges it stays");

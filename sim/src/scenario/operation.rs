@@ -148,13 +148,14 @@ pub(crate) enum LogEdit {
 impl DisruptionKind {
     pub(crate) fn needs(self) -> &'static [Need] {
         match self {
-            Self::Descriptors => &[Need::Streams, Need::ManySeeds],
-            Self::Refuse | Self::Reset | Self::Throttle => &[Need::Streams],
-            Self::EditStore => &[Need::ManySeeds],
+            Self::Descriptors | Self::Refuse | Self::Reset | Self::Throttle => {
+                &[Need::Streams, Need::ManySeeds]
+            }
+            Self::EditStore | Self::FullSpool | Self::ThrottleDisk => &[Need::ManySeeds],
             Self::LateCommit | Self::LoseLock => {
                 &[Need::BuiltInHost, Need::Datagrams, Need::ManySeeds]
             }
-            Self::Client | Self::Flap | Self::FullSpool | Self::ThrottleDisk | Self::Trigger => &[],
+            Self::Client | Self::Flap | Self::Trigger => &[],
         }
     }
 

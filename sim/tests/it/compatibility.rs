@@ -262,6 +262,15 @@ fn assert_same_scenario(actual: &str, expected: &str) {
     let tuning = to_current_schema(&mut migrated);
     let deployment = loaded.as_object_mut().unwrap().remove("deployment").unwrap_or(json!({}));
     assert_includes(&deployment, &tuning, "deployment");
+    // Schema 7 has other defaults for two settings, so only their values must agree, and not whether they are written.
+    let config = |text| lessor_sim::scenario::Scenario::parse("x", text).ok().map(|it| it.config);
+    assert_eq!(config(actual), config(expected));
+    for key in ["min_ttl", "extend"] {
+        if loaded["config"][key].is_null() || migrated["config"][key].is_null() {
+            loaded["config"][key] = Value::Null;
+            migrated["config"][key] = Value::Null;
+        }
+    }
     assert_eq!(loaded, migrated);
     assert!(
         expected.lines().filter(|line| line.starts_with('#')).all(|line| actual.contains(line))

@@ -39,7 +39,7 @@ pub(super) fn run(
     for ((file, script), failures) in campaign.files.iter_mut().zip(&scripts).zip(&failures) {
         let counts = Mutex::new(&mut *file);
         let each = |report: &_| {
-            counts.lock().unwrap_or_else(PoisonError::into_inner).count(script, report)
+            counts.lock().unwrap_or_else(PoisonError::into_inner).count(script, report);
         };
         file.tally = search(&plan, failures, &interrupt, &progress, &each);
         file.summarise();

@@ -60,7 +60,7 @@ impl World {
         };
         match (self.expectations[number].stage, mismatch) {
             (Stage::Due, Some(actual)) => {
-                self.record_result(number, Some(actual), self.found(condition, member))
+                self.record_result(number, Some(actual), self.found(condition, member));
             }
             (Stage::Overdue, None) => self.expectations[number].stage = Stage::Done,
             _ => {}

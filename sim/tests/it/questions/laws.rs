@@ -16,7 +16,7 @@ const FAULTS: [(&str, &str); 7] = [
     ("pause = { for = '3s',", "is paused"),
     ("stop = {", "graceful stop"),
     ("late-commit = { for = '1s',", "the connection broke"),
-    ("lose-requests = { for = '1s',", "\"k\":\"lost\""),
+    ("lose-requests = { for = '1s',", "lost in transit"),
 ];
 
 const OPPOSITES: [[&str; 2]; 7] = [
@@ -127,17 +127,15 @@ fn opposites_are_never_both_met() {
 fn effective_fault_has_its_own_event() {
     holds(CASES, |file: &File| {
         let [steps, _] = file.results(", ");
-        let log = file.sim(", ", "replay a.toml --events -");
-        let mut events = Vec::from_iter(log.lines().skip(1));
+        let trace = file.sim(", ", "replay a.toml");
+        let mut events = Vec::from_iter(trace.lines());
         // The first step is the recipe. Each fault takes the last event of its kind that is left.
         for (number, (kind, _)) in file.faults.iter().enumerate().rev() {
             let step = &steps[number + 1];
             if step["effective"] == 1 {
                 let own = events.iter().rposition(|event| event.contains(FAULTS[*kind].1));
-                let event: Value =
-                    serde_json::from_str(events.remove(own.ok_or(format!("{step} has no event"))?))
-                        .unwrap();
-                let second = event["t"].as_u64().unwrap() / 1_000_000_000;
+                let event = events.remove(own.ok_or(format!("{step} has no event"))?);
+                let second: u64 = event.split('.').next().unwrap().trim().parse().unwrap();
                 ensure(second > 2 * number as u64, || {
                     format!("{step} has only the earlier {event}")
                 })?;

@@ -40,7 +40,8 @@ fn assert_missed(text: &str, found: &str) {
 
 #[test]
 fn shipped_questions_fail_when_staged() {
-    let slow = ("election_timeout = \"1s\"", "election_timeout = \"6s\"");
+    let slow =
+        ("election_timeout = \"1s\"", "election_timeout = '6s' }\nconfig = { min_ttl = '2s'");
     for (name, (from, to), found) in [
         ("failover", ("ttl = \"10s\"", "ttl = \"2s\", over = \"1s\""), "has run out"),
         ("which-ttl-survives", ("10s..15s", "2s..2.1s"), "has run out"),
