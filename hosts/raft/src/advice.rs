@@ -32,6 +32,8 @@ pub enum Advice {
     Rejoin,
     /// Lift the store's bar.
     Resume,
+    /// Serve a copy of the store apart from both groups.
+    ReadCopy,
     /// Restore a backup.
     Restore,
     /// Force a new group from the store that has the newest log.
@@ -139,6 +141,7 @@ impl Advice {
                 an empty store"
                 .into(),
             Self::Resume => format!("run `lessor-raft resume {store}`"),
+            Self::ReadCopy => format!("copy its files, give the copy other addresses, and {}", reader.force("", "COPY")),
             Self::Restore => format!("move the files away and run `lessor-raft restore BACKUP {store}`"),
             Self::ForceNewest => format!(
                 "choose the member whose copy was taken last (`lessor-raft status --store` shows the highest term and \

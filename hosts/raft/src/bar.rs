@@ -52,9 +52,11 @@ impl Bar {
                 .advise_after("If that group is unrelated, stop it and", Advice::Resume),
             Cause::Superseded => diagnosis
                 .advise(Advice::Rejoin)
+.advise_after("To read what only this store has,", Advice::ReadCopy)
                 .advise_after("If the recovery was a mistake, stop that group and", Advice::Resume),
             Cause::StillServing => {
-                diagnosis.advise_after("to stay with the old group,", Advice::Replace).advise_after(
+                diagnosis.advise_after("to stay with the old group,", Advice::Replace)
+.advise_after("That loses any write since the recovery; to read those first,", Advice::ReadCopy).advise_after(
                     "To go on from this store, or if the old members have been emptied since, stop any that still has \
                     its old store and",
                     Advice::Resume,

@@ -123,8 +123,8 @@ pub enum RaftError {
     /// A store was asked to leave its group without the host tables that must apply this many commands at the end of
     /// its log.
     HostCommands(usize),
-    /// This store was restored or has left its group, and has taken no write since. That group still serves, and the
-    /// named peer is in it.
+    /// This store was restored or has left its group. That group still serves, and the named peer is in it. The store
+    /// keeps any write that it has taken since, which that group lacks.
     StillServing(MemberId),
     /// This member has founded a group alone, and has taken no write. The named peer is in a group that has another store
     /// at this member's address, as when a member that the group has grown from loses its disk.

@@ -7,7 +7,9 @@ use std::{fmt, io};
 
 use lessor::backend::{Backend, RedbBackend, Stored};
 use lessor::driver::{LogError, LogEvent};
-use lessor::{Command, Instant, LogIndex, Member, MemberInput, Output, StateAt, Transaction};
+use lessor::{
+    Command, Instant, LogIndex, Member, MemberId, MemberInput, Output, StateAt, Transaction,
+};
 use redb::Database;
 
 use crate::advice::Diagnosis;
@@ -19,6 +21,7 @@ use crate::storage::disk;
 use crate::storage::files::{FileSystem, SystemFiles};
 use crate::storage::journal_file::{BesideStore, JournalFile};
 use crate::storage::origin::{Origin, hash};
+use crate::storage::stakes::Stakes;
 use crate::{OpenError, RaftError, Settings, peer};
 
 /// The highest `min_index`. It leaves the indexes and terms of a restored group room to grow.
@@ -231,6 +234,13 @@ impl Recovery {
         let journal = BesideStore::new(self.files.clone(), path, None);
         let log = SavedLog::read(&store.database(), &journal, applied).map_err(failed(path))?;
         Ok((applied, log))
+    }
+
+    /// The members against whose recovery this store's group has something to lose.
+    pub fn stakes_against(&self, path: &Path) -> Result<Vec<MemberId>, OpenError> {
+        let stakes = Stakes::load(&open_existing(&*self.files, path)?.database());
+        let stakes = stakes.map_err(failed(path))?.unwrap_or_default();
+        Ok(stakes.without.into_keys().map(MemberId).collect())
     }
 
     /// See [`compact`].

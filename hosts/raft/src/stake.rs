@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// How much depends on a group. Of two related groups, only one with the lower stake stops while it serves. Stored and
+/// How much depends on a group. Of two related groups, the one with the higher stake never stops. Stored and
 /// sent in this layout.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug, Serialize, Deserialize)]
 pub(crate) enum Stake {

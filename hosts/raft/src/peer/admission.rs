@@ -143,7 +143,7 @@ impl Peer {
         }
         if card.standing >= Standing::Electing {
             self.admission.vouched_until = self.evidence_deadline();
-            self.stop_waiting_alone();
+            self.admission.waits_until = 0;
         }
         if let Some(Notice::Rival(rival)) = card.notice {
             self.overtake(rival);

@@ -90,7 +90,7 @@ impl Peer {
                 }
                 false
             }
-            Verdict::Wait | Verdict::StepDown => {
+            Verdict::Wait => {
                 let has_lasted = self.stand_back(verdict);
                 if has_lasted {
                     warning = choices(encounter);
@@ -135,13 +135,6 @@ impl Peer {
         let since = ongoing.map_or(self.now, |dispute| dispute.since);
         disputes.push(Dispute { verdict, since, until });
         self.now - since >= YIELD_TIMEOUTS * self.election_timeout()
-    }
-
-    /// A peer says that the group serves, so this member waits only if its whole group must.
-    pub(super) fn stop_waiting_alone(&mut self) {
-        let stepped_down =
-            self.admission.disputes.iter().find(|it| it.verdict == Verdict::StepDown);
-        self.admission.waits_until = stepped_down.map_or(0, |dispute| dispute.until);
     }
 
     /// The stake of the sender's group. That of an older one depends on the member whose place this one has taken.
@@ -264,9 +257,11 @@ fn choices(Encounter { own, relation, .. }: Encounter) -> &'static str {
         loses the writes that only they have; replacing this member loses what only its store has"
     } else if relation == Relation::Older {
         "not serving, because the group from before this member's recovery runs, and both have acknowledged writes. \
+        Stop one side now, or this one takes over when the other restarts. \
         Stopping all old members loses the writes that only they have; replacing this member loses the writes since its recovery"
     } else {
         "not serving, because a group that was recovered from this one runs, and this one has gone on without that member. \
+        Stop one side now, or this one takes over when the other restarts. \
         Stopping the recovered group loses the writes since its recovery; joining it loses the writes that only this group has"
     }
 }

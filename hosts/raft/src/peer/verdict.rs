@@ -52,8 +52,6 @@ pub(super) enum Verdict {
     Warn,
     /// The member takes no part in elections while the encounter lasts, unless its own group turns out to serve.
     Wait,
-    /// The member steps down and waits while the encounter lasts, although its group serves.
-    StepDown,
     /// The member steps down and waits, and stops if the verdict stands for a while.
     Yield,
     /// The member stops if so many voters refuse it that it has no quorum.
@@ -83,8 +81,9 @@ pub(super) fn decide(encounter: Encounter) -> Verdict {
         (_, Newer, _) if !serves && has_no_stake => Verdict::Yield,
         (_, Newer, _) if !serves => Verdict::Wait,
         // Both serve. A recovery is the operator's choice, so it wins a tie, unless the old group was chosen too.
-        (_, Older, Electing | Serving) if stakes == (Writes, Chosen) => Verdict::StepDown,
-        (_, Newer, Electing | Serving) if stakes == (Writes, Writes) => Verdict::StepDown,
+        // A loser that only waited would take over when the winner reboots.
+        (_, Older, Electing | Serving) if stakes == (Writes, Chosen) => Verdict::Yield,
+        (_, Newer, Electing | Serving) if stakes == (Writes, Writes) => Verdict::Yield,
         _ => Verdict::Warn,
     }
 }
@@ -121,8 +120,10 @@ mod tests {
     }
 
     #[test]
-    fn writes_stop_only_for_a_higher_stake() {
-        for (own, other) in pairs().filter(|(own, _)| own.stake > Nothing) {
+    fn writes_stop_only_for_a_higher_stake_unless_both_serve() {
+        let one_is_down =
+            pairs().filter(|(own, other)| own.standing.min(other.standing) < Electing);
+        for (own, other) in one_is_down.filter(|(own, _)| own.stake > Nothing) {
             assert_ne!(verdict(own, Older, other, true), Verdict::Yield);
             let yields = verdict(own, Newer, other, true) == Verdict::Yield;
             assert!(!yields || other.stake > own.stake, "{own:?} yields to {other:?}");
@@ -148,6 +149,7 @@ mod tests {
             let going_on = verdicts.iter().filter(|it| **it == Verdict::Warn).count();
             let expected = if [old.stake, new.stake] == [Chosen; 2] { 2 } else { 1 };
             assert_eq!(going_on, expected, "{old:?} and {new:?}");
+            assert!(!verdicts.contains(&Verdict::Wait), "{old:?} and {new:?}");
         }
     }
 

@@ -130,7 +130,8 @@ async fn starting_side_waits_if_both_have_writes() {
     kill_all(&mut old).await;
     forced.ready().await;
     assert_serve(std::slice::from_ref(&forced), 60).await;
-    old[0].spawn().logged("joining it loses").await;
+    let warning = old[0].spawn().logged("joining it loses").await;
+    assert!(warning.contains("Stop one side now"), "{warning}");
     assert_eq!(old[0].http("GET /health", "").await.0, 503);
 }
 

@@ -5,11 +5,11 @@ use std::slice;
 use test_support::ports::free_address;
 use test_support::timing::assert_timely;
 
-use crate::bystanders::{assert_serve, copied, production, restored, start_all};
+use crate::bystanders::{assert_refuses, assert_serve, copied, production, restored, start_all};
 use crate::cluster::{member, put};
 use crate::pasts::{JOIN, Name, add, kill_all};
 use crate::process::{Server, eventually};
-use crate::recovery::put_keys;
+use crate::recovery::{STORE, file, put_keys};
 
 /// Two old members with 41 keys, and a forced one with 60 that they cannot reach.
 struct Rivals {
@@ -28,6 +28,7 @@ impl Rivals {
         let flags = format!("--force-new-cluster --listen-peer-urls http://{listening}");
         let mut forced = copied(&old.remove(0), member(1, &peers[..1], &flags));
         forced.spawn().ready().await;
+        forced.arguments.retain(|it| it != "--force-new-cluster");
         put_keys(&forced, "ac").await;
         if old_lose_power {
             start_all(&mut old).await;
@@ -72,34 +73,63 @@ async fn cluster_is_restored_host_by_host() {
     assert_serve(&servers, 20).await;
 }
 
-#[tokio::test]
-async fn restarted_majority_waits_for_the_forced_member() {
-    let mut rivals = Rivals::new(true).await;
-    rivals.link().await;
-    for server in &rivals.old {
-        assert_waits(server, "joining it loses").await;
+/// The losers exit, and stay out while the winners reboot. Then the operator follows their message: reads a copy, and
+/// chooses them after all. Each side comes with its number of keys.
+async fn assert_loses(
+    (losers, lost): (&mut [Server], i64),
+    (winners, won): (&mut [Server], i64),
+    reason: &str,
+) {
+    for server in &mut *losers {
+        assert_refuses(server, reason).await;
     }
-    assert_serve(slice::from_ref(&rivals.forced), 60).await;
-    assert_split(&rivals.forced, false).await;
-    rivals.forced.signal("KILL").await;
-    assert_serve(&rivals.old, 41).await;
+    assert_serve(winners, won).await;
+    assert_split(&winners[0], false).await;
+    kill_all(winners).await;
+    for server in &mut *losers {
+        assert_refuses(server.spawn(), "give the copy other addresses").await;
+    }
+    start_all(winners).await;
+    assert_serve(winners, won).await;
+
+    let id = if losers.len() == 1 { 1 } else { 2 };
+    let flags = format!(
+        "--name {id} --data-dir . --initial-cluster {id}=http://{} --force-new-cluster",
+        free_address()
+    );
+    let mut copy = copied(&losers[0], Server::new("http", &flags));
+    copy.spawn().ready().await;
+    assert_serve(&[copy], lost).await;
+    assert_serve(winners, won).await;
+
+    kill_all(winners).await;
+    for server in &*losers {
+        assert!(lessor_raft::resume(file(server, STORE)).unwrap());
+    }
+    start_all(losers).await;
+    assert_serve(losers, lost).await;
 }
 
 #[tokio::test]
-async fn forced_member_waits_for_a_majority_that_never_stopped() {
+async fn restarted_majority_loses_to_the_forced_member() {
+    let mut rivals = Rivals::new(true).await;
+    rivals.link().await;
+    let forced = slice::from_mut(&mut rivals.forced);
+    assert_loses((&mut rivals.old, 41), (forced, 60), "by a recovered one").await;
+}
+
+#[tokio::test]
+async fn forced_member_loses_to_a_majority_that_never_stopped() {
     let mut rivals = Rivals::new(false).await;
     rivals.link().await;
-    let waits = |server: &Server| server.times_logged("not serving, because") > 0;
-    eventually(async || waits(&rivals.forced) || waits(&rivals.old[0])).await;
-    if !waits(&rivals.forced) {
+    let has_lost = |server: &Server| server.times_logged("lessor-raft resume") > 0;
+    eventually(async || has_lost(&rivals.forced) || has_lost(&rivals.old[0])).await;
+    if !has_lost(&rivals.forced) {
         // An election of ten timeouts counts as an outage.
-        return assert_timely(false, "the old members wait");
+        return assert_timely(false, "the old members exit");
     }
-    assert_waits(&rivals.forced, "replacing this member loses").await;
-    assert_serve(&rivals.old, 41).await;
-    assert_split(&rivals.old[0], false).await;
-    kill_all(&mut rivals.old).await;
-    assert_serve(&[rivals.forced], 60).await;
+    let forced = slice::from_mut(&mut rivals.forced);
+    assert_loses((forced, 60), (&mut rivals.old, 41), "its old group still serves").await;
 }
 
 #[tokio::test]

@@ -1,8 +1,9 @@
 //! A cluster, and a rival that was recovered from it at the address of member 1, under writes, restarts and partitions.
 //!
 //! The rules are those under "Who meets whom" in docs/internals/raft.md. A member stops only if its cluster has no
-//! stake or the lower one, and only after it has yielded for a while. No cluster starts to serve beside a rival that it
-//! reaches. In the end one cluster serves, unless both have the highest stake, and then both report that.
+//! stake, has the lower one, or has served and lost a tie, and only after it has yielded for a while. No cluster starts
+//! to serve beside a rival that it reaches. In the end one cluster serves, unless both have the highest stake, and then
+//! both report that.
 
 use std::collections::BTreeMap;
 
@@ -75,6 +76,10 @@ struct Cluster {
     /// When each member first heard the rival, since its start.
     heard_at: BTreeMap<u64, u64>,
     serves: bool,
+    /// Whether the cluster has had a leader since all its members started together.
+    has_served: bool,
+    /// Whether all its members ran and knew a leader when the faults ended.
+    was_healthy: bool,
     /// Whether the rival has served and been reachable ever since all members of this cluster started together.
     must_wait: bool,
 }
@@ -178,6 +183,7 @@ impl Rivals {
                 case.say(|| format!("all {} members restart at once", cluster.name));
                 cluster.world.running().into_iter().for_each(|member| cluster.restart(member));
                 cluster.must_wait = true;
+                cluster.has_served = false;
                 self.met_since = self.now;
                 if age == Age::Old {
                     self.old_stake.handle_outage();
@@ -299,15 +305,19 @@ impl Rivals {
 
     fn check_stops(&mut self, case: &Case<fuzzer::Step>, age: Age) {
         let least = self.old_stake.least();
+        let is_tie = self.new_stake == Stake::Writes && self.old.has_served && self.new.has_served;
         let (cluster, may_stop, error): (_, _, fn(_) -> _) = match age {
             Age::Old => (
                 &self.old,
-                least == Stake::Nothing || least < self.new_stake,
+                least == Stake::Nothing
+                    || least < self.new_stake
+                    || is_tie && least == Stake::Writes,
                 RaftError::Superseded,
             ),
             Age::New => (
                 &self.new,
-                self.new_stake == Stake::Nothing && self.is_restored_alone(),
+                self.new_stake == Stake::Nothing && self.is_restored_alone()
+                    || is_tie && self.old_stake.most() == Stake::Chosen,
                 RaftError::StillServing,
             ),
         };
@@ -342,6 +352,9 @@ impl Rivals {
         case.say(|| "the faults end, and the clusters reach each other".to_owned());
         self.old.world.cut_off = None;
         self.is_linked = true;
+        for cluster in [&mut self.old, &mut self.new] {
+            cluster.was_healthy = cluster.barred.is_empty() && cluster.is_led();
+        }
         let deadline = self.now + DECISION_TIMEOUTS * self.timeout;
         let mut decided_at = self.now;
         while self.now - decided_at < STABLE_TIMEOUTS * self.timeout {
@@ -388,6 +401,26 @@ impl Rivals {
         } else if !old.serves && !new.serves {
             Some("expected one cluster to serve, but neither has a leader")
         } else {
+            self.pending_tie()
+        }
+    }
+
+    /// A recovered member with writes wins against old members with writes, and loses against chosen ones. The loser
+    /// stops if it has served too. `check_waiting` covers a winner that was starting.
+    fn pending_tie(&self) -> Option<&'static str> {
+        let (winner, loser) = match [self.new_stake, self.old_stake.least(), self.old_stake.most()]
+        {
+            [Stake::Writes, Stake::Writes, Stake::Writes] => (&self.new, &self.old),
+            [Stake::Writes, Stake::Chosen, _] => (&self.old, &self.new),
+            _ => return None,
+        };
+        if !winner.was_healthy {
+            None
+        } else if !winner.serves {
+            Some("expected the winner of the tie to go on serving, but it has no leader")
+        } else if loser.was_healthy && !loser.world.running().is_empty() {
+            Some("expected the loser of the tie to stop, but some of its members run")
+        } else {
             None
         }
     }
@@ -413,6 +446,8 @@ impl Cluster {
             barred: Vec::new(),
             heard_at: BTreeMap::new(),
             serves,
+            has_served: serves,
+            was_healthy: false,
             must_wait: false,
         }
     }
@@ -457,6 +492,7 @@ impl Cluster {
 
     fn update(&mut self, case: &Case<fuzzer::Step>, now: u64) {
         let serves = self.world.leader().is_some();
+        self.has_served |= serves;
         if std::mem::replace(&mut self.serves, serves) != serves {
             let verb = if serves { "elects a" } else { "loses its" };
             case.say(|| format!("    at tick {now}, the {} cluster {verb} leader", self.name));

@@ -119,7 +119,7 @@ impl Cluster {
         self.members.iter().for_each(|member| member.process().kill());
         self.force_alone(machine);
         self.namesake("forced").must_serve(machine).await;
-        self.must_be_fenced(&self.others(machine)).await;
+        self.must_give_way(&self.others(machine), machine).await;
         machine.process().kill();
         for old in self.others(machine) {
             self.spawn(&old, Start::Usual);

@@ -1,7 +1,6 @@
 //! The machines of a cluster, and the commands that an operator has for them. Any command may be interrupted, and is then
 //! repeated.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use lessor::{LogIndex, MemberId};
@@ -23,8 +22,6 @@ pub(crate) struct Cluster {
     pub(crate) run: Arc<Run>,
     pub(crate) members: Vec<Arc<Machine>>,
     pub(crate) backups: Vec<Backup>,
-    /// The names of the members that faults have hit just before the last crash of all.
-    pub(crate) disturbed: BTreeSet<String>,
     pub(crate) requires_all_founders: bool,
     token: &'static str,
     /// A bystander cluster has no clients, because all clients check the same history.
@@ -70,7 +67,6 @@ impl Cluster {
             run: run.clone(),
             members,
             backups: Vec::new(),
-            disturbed: BTreeSet::new(),
             requires_all_founders,
             token,
             is_bystander: false,
@@ -87,7 +83,6 @@ impl Cluster {
             run: self.run.clone(),
             members: self.members.iter().map(machine).collect(),
             backups: Vec::new(),
-            disturbed: BTreeSet::new(),
             is_bystander: true,
             console: self.console.clone(),
             ..*self

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use lessor::{LogIndex, MemberId};
 use lessor_raft::Roster;
-use lessor_raft::machine::{Advice, Diagnosis, Reader};
+use lessor_raft::machine::{Advice, Diagnosis, Platform as _, Reader, Recovery};
 use lessor_sim::machine::Interruption;
 use tokio::time::sleep;
 
@@ -19,7 +19,6 @@ use super::run::{Rule, lock};
 impl Cluster {
     /// Crashes all members, after an idle period or after other faults. Returns when no machine is isolated any longer.
     pub(crate) async fn crash_all(&mut self) {
-        self.disturbed.clear();
         let is_idle = self.run.one_in(6);
         let reconnected = if is_idle {
             Box::pin(self.idle()).await;
@@ -162,7 +161,6 @@ impl Cluster {
         let run = self.run.clone();
         for _ in 0..run.below(5) {
             let machine = run.pick(&self.members);
-            self.disturbed.insert(machine.name.clone());
             match run.below(7) {
                 6 => {
                     machine.note("is defragmented, which a fault may interrupt");
@@ -377,10 +375,8 @@ impl Cluster {
         self.roster().await;
         if has_new_machines {
             self.take_new_machines(founder);
-        } else if self.disturbed.contains(&founder.name) && self.disturbed.len() > 1 {
-            self.must_stand_back(&old, founder).await;
         } else {
-            self.must_be_fenced(&old).await;
+            self.must_give_way(&old, founder).await;
         }
         if self.run.one_in(3) {
             self.must_serve(founder).await;
@@ -392,7 +388,7 @@ impl Cluster {
             self.add_joiners(founder).await;
         }
         if has_new_machines {
-            self.must_be_fenced(&old).await;
+            self.must_give_way(&old, founder).await;
         }
     }
 
@@ -416,30 +412,52 @@ impl Cluster {
         self.add(machine).await;
     }
 
-    /// Old members that have taken a write without the founder, after an outage, wait for the operator and do not exit.
-    /// That takes faults at the founder and at another member. In either case only the founder may serve.
-    async fn must_stand_back(&self, old: &[Arc<Machine>], founder: &Arc<Machine>) {
+    /// Starts the old members beside a recovered founder. They must exit, unless the founder is still alone and they
+    /// have taken a write without it, after an outage. Then they must wait for the operator.
+    pub(crate) async fn must_give_way(&self, old: &[Arc<Machine>], founder: &Arc<Machine>) {
+        // The old machines stay in the list until new ones have taken their names.
+        let is_alone =
+            old.iter().any(|it| self.members.iter().any(|member| Arc::ptr_eq(it, member)));
+        let must_wait = is_alone && have_stake(old);
         old.iter().for_each(|machine| self.spawn(machine, Start::Usual));
+        if !must_wait {
+            for machine in old {
+                self.must_exit(machine, &Advice::Rejoin).await;
+            }
+            return;
+        }
         sleep(ENCOUNTER).await;
         self.must_serve(founder).await;
         for machine in old {
-            if machine.process().has_ended() {
-                self.must_exit(machine, &Advice::Rejoin).await;
-            } else if self.serves(machine).await.is_some() {
-                let what = format!("{machine} serves beside the recovered {founder}");
+            if machine.process().has_ended() || self.serves(machine).await.is_some() {
+                let what = format!(
+                    "{machine} has writes, but does not wait beside the recovered {founder}"
+                );
                 return self.run.fail(Rule::Single, what).await;
             }
         }
         self.run.note("the operator gives up the old members' writes");
         old.iter().for_each(|machine| machine.process().kill());
     }
+}
 
-    pub(crate) async fn must_be_fenced(&self, old: &[Arc<Machine>]) {
-        old.iter().for_each(|machine| self.spawn(machine, Start::Usual));
-        for machine in old {
-            self.must_exit(machine, &Advice::Rejoin).await;
+/// Whether one of these stopped members has stored a stake against the voter that is missing among them. Whether a
+/// write was proposed in time is invisible to clients; the fuzzer of `Peer` checks that stakes follow the history.
+fn have_stake(old: &[Arc<Machine>]) -> bool {
+    let mut present = Vec::new();
+    let mut rivals = Vec::new();
+    for machine in old {
+        let process = machine.new_process();
+        let tool = Recovery { files: process.platform.files(), ..Recovery::new(LogIndex(0)) };
+        if let Ok((_, Some(log))) = tool.inspect(STORE.as_ref()) {
+            let voters = log.voters_at(log.committed);
+            let stakes = tool.stakes_against(STORE.as_ref()).unwrap_or_default();
+            rivals.extend(stakes.into_iter().filter(|member| voters.contains(member)));
+            present.push(log.member);
         }
+        process.end();
     }
+    rivals.iter().any(|member| !present.contains(member))
 }
 
 pub(crate) fn id_of(roster: &Roster, machine: &Machine) -> MemberId {
