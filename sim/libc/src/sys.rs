@@ -31,7 +31,16 @@ pub(crate) fn socket_pair() -> io::Result<(UnixStream, UnixStream)> {
 
 /// Turns off the randomisation of a child's addresses, with which ahash and others seed their hashes. A container may
 /// forbid that, and then nothing changes.
+#[expect(clippy::disallowed_methods, reason = "this runs before the simulation's process starts")]
 pub fn fix_addresses(command: &mut Command) {
+    // glibc's cache hands a thread the blocks that it has freed, also those from the arena of another thread, whose
+    // layout depends on the scheduler. Without the cache a thread allocates only in its own arena. Later tunables win.
+    let mut tunables = std::ffi::OsString::from("glibc.malloc.tcache_count=0");
+    if let Some(own) = std::env::var_os("GLIBC_TUNABLES").filter(|own| !own.is_empty()) {
+        tunables.push(":");
+        tunables.push(own);
+    }
+    command.env("GLIBC_TUNABLES", tunables);
     // SAFETY: the closure makes one system call, which takes no pointer.
     unsafe {
         command.pre_exec(|| {

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use lessor_sim::{Client, ClientError, Failure, Simulation};
+use test_support::printed::assert_prints_with;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::sleep;
 
@@ -124,11 +125,28 @@ fn panic_can_be_a_crash() {
 fn addresses_and_process_id_are_deterministic() {
     let main = async |client: Client<u64>| {
         sleep(SECOND).await;
-        tracing::info!(id = std::process::id(), address = ?&raw const *Box::new([0_u8; 100]));
+        // These blocks empty every bin of the allocator's cache.
+        let blocks = Vec::from_iter((1..=1_024).map(Vec::<u8>::with_capacity));
+        let addresses =
+            blocks.iter().fold(0, |hash: usize, it| hash.rotate_left(1) ^ it.as_ptr().addr());
+        tracing::info!(id = std::process::id(), addresses);
         client.state(|_| ());
         Ok(())
     };
     run(|it| it.process_per_seed().seeds(0..2), main).unwrap();
+}
+
+#[test]
+#[expect(clippy::disallowed_methods, reason = "applications may use it")]
+fn seed_process_keeps_the_callers_tunables() {
+    const OWN: &str = "glibc.malloc.perturb=1";
+    let main = async |_| {
+        let tunables = std::env::var("GLIBC_TUNABLES").unwrap();
+        assert_eq!(tunables, format!("glibc.malloc.tcache_count=0:{OWN}"));
+        Ok(())
+    };
+    let test = || run(Simulation::process_per_seed, main).unwrap();
+    assert_prints_with(&[("GLIBC_TUNABLES", OWN)], &["seeds 3..4"], test);
 }
 
 /// The client blocks instead of spinning, which the watchdog treats the same way.
