@@ -7,6 +7,8 @@ pub(crate) mod record;
 pub(crate) mod scenario;
 #[cfg(madsim)]
 pub(crate) mod shrink;
+#[cfg(all(madsim, not(lessor_sim_no_cli)))]
+pub(crate) mod test_output;
 #[cfg(madsim)]
 mod testbed;
 pub(crate) mod violation;
