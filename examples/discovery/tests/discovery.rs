@@ -32,7 +32,7 @@ fn routes_and_leader_recover() {
             let record = |all: &BTreeSet<_>| client.state(|state| state.routes.clone_from(all));
             match discovery::discover(etcd, record).await? {}
         })
-        .deny_warnings()
+        .deny_all_warnings()
         .invariant("a deposed leader does not write", |state| state.writes.values().is_sorted())
         .finally("both services are routed", |state| state.routes.len() == 2)
         .finally_with("a leader writes", |state, run| state.last_write > run.faults_end())

@@ -18,10 +18,22 @@ const LONGEST_RECOVERY: Duration = Duration::from_secs(1_200);
 const SHORT_RECOVERY: Duration = Duration::from_secs(60);
 const PRECISION: Duration = Duration::from_secs(5);
 
+/// Which warnings fail a test.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Denial {
+    None,
+    Certain,
+    All,
+}
+
 impl Runner {
     /// Whether this warning fails the test.
     pub(super) fn denies(&self, warning: &Warning) -> bool {
-        self.denies_warnings && warning.severity == Severity::Deniable
+        match self.denial {
+            Denial::None => false,
+            Denial::Certain => warning.severity == Severity::Deniable,
+            Denial::All => true,
+        }
     }
 
     /// Prints a lasting warning, if it is the first of its kind. `run` names the run that has it.
@@ -33,11 +45,10 @@ impl Runner {
         let mut text = format!("{run}: {warning}");
         if !self.denies(warning) {
             text += if warning.severity == Severity::Deniable {
-                "\n  Add `.deny_warnings()` to the simulation to shrink and explain this, or"
+                "\n  Add `.deny_warnings()` to the simulation to shrink and explain this."
             } else {
-                "\n  A correct program can look the same, so this never fails the test. Add"
+                "\n  A correct program can look the same, so only `.deny_all_warnings()` fails the test at this."
             };
-            let _ = write!(text, " `.leave_out([{kind:?}])` to accept it.");
             text.extend(replay.map(|command| format!("\n  replay: {command}")));
         }
         self.warn_of_client(&text);
@@ -51,7 +62,7 @@ impl Runner {
             let text = format!(
                 "client {client:?} has connected in the first run, and in no seed. {STATIC_CLIENT}"
             );
-            if self.denies_warnings {
+            if self.denial != Denial::None {
                 return Err(Failure::other(text));
             }
             self.warn_of_client(&text);

@@ -13,6 +13,7 @@ pub use self::failure::Failure;
 use self::invocation::Invocation;
 use self::isolation::Isolation;
 use self::job::Executor;
+use self::liveness::Denial;
 use self::runner::{Mode, Runner};
 use crate::generate::{Deployed, Plan};
 use crate::host::Testbed;
@@ -56,7 +57,7 @@ pub struct Simulation<S> {
     left_out: Vec<String>,
     keeps_going: bool,
     shrink_time: Duration,
-    denies_warnings: bool,
+    denial: Denial,
     log_filter: Option<String>,
     mode: Mode,
 }
@@ -79,7 +80,7 @@ impl<S: Debug + Send + 'static> Simulation<S> {
             left_out: Vec::new(),
             keeps_going: false,
             shrink_time: Duration::from_secs(30),
-            denies_warnings: false,
+            denial: Denial::None,
             log_filter: None,
             mode: Mode::Application,
         }
@@ -157,10 +158,16 @@ impl<S: Debug + Send + 'static> Simulation<S> {
     }
 
     /// Fails the test at a warning about a stuck client, and shrinks its seed. Only the simulations of `lessor-etcd-sim`
-    /// have such warnings. Any test then also fails if no client works without faults. A warning whose evidence is
-    /// uncertain is only printed.
+    /// have such warnings. A warning that a correct program can cause too is only printed.
     pub fn deny_warnings(self) -> Self {
-        Self { denies_warnings: true, ..self }
+        Self { denial: self.denial.max(Denial::Certain), ..self }
+    }
+
+    /// Fails the test at every warning about a client, including those that later releases add, and if a client cannot
+    /// be judged. A correct program can cause some of them; accept those with
+    /// [`allow_lost_keys`](Self::allow_lost_keys) or [`leave_out`](Self::leave_out).
+    pub fn deny_all_warnings(self) -> Self {
+        Self { denial: Denial::All, ..self }
     }
 
     /// Allows clients to lose the keys with these prefixes, such as `"jobs/"`, without a warning. Use it for a lock that
@@ -442,7 +449,7 @@ impl<S: Debug + Send + 'static> Simulation<S> {
             overtime: self.overtime,
             follows_ttls: self.duration.is_none(),
             keeps_going: self.keeps_going,
-            denies_warnings: self.denies_warnings,
+            denial: self.denial,
             warnings: self.warnings,
             surveyed: None,
             invocation,

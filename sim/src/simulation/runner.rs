@@ -11,6 +11,7 @@ use super::failure::Failure;
 use super::invocation::Invocation;
 use super::isolation::Isolation;
 use super::job::{Checks, Executor, Job, Outcome};
+use super::liveness::Denial;
 use crate::generate::{Deployed, Plan, Survey};
 use crate::model::harness::Record;
 use crate::scenario::Script;
@@ -36,7 +37,7 @@ pub(super) struct Runner {
     /// Whether the duration adapts to the clients' TTLs, because the test has set none.
     pub(super) follows_ttls: bool,
     pub(super) keeps_going: bool,
-    pub(super) denies_warnings: bool,
+    pub(super) denial: Denial,
     /// The kinds of the monitor's warnings, the gravest first.
     pub(super) warnings: &'static [&'static str],
     /// The outcome of the survey run, which finds the windows that faults aim at.
@@ -98,12 +99,17 @@ impl Runner {
             return self.debug(&scenario, &at);
         }
         let mut failures = self.replay_files()?;
+        let mut failed_baseline = None;
         if failures.is_empty() || self.keeps_going {
             self.survey()?;
-            self.judge_baseline(&mut failures)?;
+            failed_baseline = self.judge_baseline(&mut failures)?;
         }
         if failures.is_empty() || self.keeps_going {
             self.search(&mut failures)?;
+        }
+        // A caller that asks for a failing seed must get that seed's report, so the seeds go first.
+        if let Some(scenario) = failed_baseline {
+            self.report_baseline(&scenario, &mut failures)?;
         }
         Failure::combine(failures.into_iter().map(|(_, failure)| failure).collect())?;
         self.check_static_connections()?;

@@ -10,7 +10,7 @@
 //!
 //! etcd_simulation(|| ())
 //!     .clients(["a", "b"], async |client| my_app::run(endpoints(&client)).await)
-//!     .deny_warnings()
+//!     .deny_all_warnings()
 //!     .run();
 //! ```
 

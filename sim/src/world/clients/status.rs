@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use lessor::{Error, Item, LeaseId, LogIndex, RequestError, Response};
 
-use super::Warning;
 use super::locks::Wait;
+use super::{Severity, Warning};
+use crate::host::app::server::UNRENEWED_LEASE;
 use crate::judge::{Finding, Subject, Topic};
 use crate::record::tag::Tag;
 use crate::record::trace::Line;
@@ -131,9 +132,18 @@ impl World {
         self.observers.recorder_mut().record(self.run.now(), None, "state", state);
     }
 
-    pub(crate) fn summarise_clients(&mut self, warnings: Vec<Warning>) {
+    pub(crate) fn summarise_clients(&mut self, mut warnings: Vec<Warning>) {
         let mut summary = self.clients.summary.lock().unwrap_or_else(PoisonError::into_inner);
         summary.is_complete = true;
+        for (client, life) in summary.lives.iter().filter(|_| self.is_faultless()) {
+            warnings.extend(life.expired.map(|(at, id)| Warning {
+                kind: UNRENEWED_LEASE.to_owned(),
+                client: client.clone(),
+                text: format!("is told at {at:.1?} that lease {id} has gone. Renew it at least three times per TTL"),
+                at,
+                severity: Severity::Uncertain,
+            }));
+        }
         summary.warnings = warnings;
         for (name, client) in self.clients.names.iter().zip(&self.clients.all) {
             if client.connected_in.is_some() {

@@ -57,7 +57,7 @@ pub struct Warning {
 pub enum Severity {
     /// It fails a test that denies warnings.
     Deniable,
-    /// A correct program can look the same, so it is only printed.
+    /// A correct program can look the same, so it fails only a test that denies all warnings.
     Uncertain,
     /// The client cannot be judged, which the test's last line says.
     Unjudged,

@@ -226,13 +226,13 @@ fn client_that_abandons_its_task_proves_nothing() {
         let simulation = with_client(main).members(1).duration(12 * SECOND).seeds(0..1);
         simulation.regressions(directory.path())
     };
-    let failure = starting(false).deny_warnings().try_run().unwrap_err();
+    let failure = starting(false).deny_all_warnings().try_run().unwrap_err();
     let text = failure.to_string();
     assert_eq!(failure.invariant(), Some("early-exit"), "{text}");
     assert!(text.contains("endings.rs") && text.contains("proves nothing"), "{text}");
-    starting(false).run();
-    starting(false).deny_warnings().leave_out(["early-exit"]).run();
-    starting(true).deny_warnings().run();
+    starting(false).deny_warnings().run();
+    starting(false).deny_all_warnings().leave_out(["early-exit"]).run();
+    starting(true).deny_all_warnings().run();
 }
 
 #[test]
@@ -260,4 +260,46 @@ fn lease_ends_without_a_fault() {
         assert_prints(&["(unrenewed-lease)", "passed with warnings"], || run(is_on_raft, false));
         assert_clean(|| run(is_on_raft, true));
     }
+}
+
+/// A client whose state counts its starts. The seeds kill it, so only in the run without faults does it live for long.
+fn restarting(is_long_lived: fn(&mut u32)) -> Simulation<u32> {
+    let main = async move |client: Client<u32>| {
+        client.state(|starts| *starts += 1);
+        for _ in 0..55 {
+            client.handle().grant(None, 2 * SECOND).await?;
+            sleep(SECOND).await;
+        }
+        client.state(is_long_lived);
+        pending().await
+    };
+    with_client(main).members(1).seeds(1..2)
+}
+
+#[test]
+fn failure_without_faults_fails_the_test() {
+    let violating: fn() -> _ =
+        || restarting(|state| *state = 99).invariant("is young", |it| *it != 99);
+    for simulation in [violating, || restarting(|_| panic!("is young no more"))] {
+        let directory = tempfile::tempdir().unwrap();
+        let run = |simulation: Simulation<u32>| simulation.regressions(directory.path()).try_run();
+        assert_prints(&["without faults: "], || {
+            let text = run(simulation()).unwrap_err().to_string();
+            assert!(text.contains("is young") && text.contains("faults:   0\n"), "{text}");
+            // Only the saved scenario runs now.
+            run(simulation().seeds(0..0)).unwrap_err();
+        });
+    }
+}
+
+#[test]
+fn final_condition_may_need_a_fault() {
+    let directory = tempfile::tempdir().unwrap();
+    let simulation = || {
+        restarting(|_| ()).finally("restarts", |starts| *starts > 1).regressions(directory.path())
+    };
+    assert_prints(&["needs-fault", "passed with warnings"], || simulation().deny_warnings().run());
+    assert_clean(|| simulation().deny_all_warnings().leave_out(["needs-fault"]).run());
+    let failure = simulation().deny_all_warnings().try_run().unwrap_err();
+    assert_eq!(failure.invariant(), Some("needs-fault"), "{failure}");
 }

@@ -50,11 +50,10 @@ impl Comparison<'_> {
             hold.lease,
             how_to_allow(key)
         );
-        // A process that drops the responses too, or goes on with other leases, may have let this one go on purpose.
-        let is_certain =
-            lease.is_stream_drained && self.record.leases.later_than(lease).next().is_none();
-        let severity = if is_certain { Severity::Deniable } else { Severity::Uncertain };
-        Some(Warning { severity, ..self.warning(UNRENEWED_LEASE, loss.at, text) })
+        Some(Warning {
+            severity: Severity::Uncertain,
+            ..self.warning(UNRENEWED_LEASE, loss.at, text)
+        })
     }
 
     /// The process was told that the lease of one of its keys has expired. A test may provoke that on purpose.
@@ -63,8 +62,8 @@ impl Comparison<'_> {
             self.record.leases.get(id).filter(|lease| was_due(lease, at) && !self.may_lose(key))?;
             let text = format!(
                 "is told at {at:.1?}, without any fault, that lease {id} of the key {} has expired. Renew it at least \
-                 three times per TTL",
-                describe::key(key)
+                 three times per TTL, also while waiting for a lock or an election. If the key is meant to expire, {}",
+                describe::key(key), how_to_allow(key)
             );
             Some(Warning { severity: Severity::Uncertain, ..self.warning(UNRENEWED_LEASE, at, text) })
         })

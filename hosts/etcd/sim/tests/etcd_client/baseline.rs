@@ -54,7 +54,13 @@ fn client_fails_at_every_start() {
     assert_prints(&[r#"clean (not judged: "a")"#], || {
         judge(reader().leave_out(["failing-client"])).unwrap();
     });
-    let failure = judge(reader()).unwrap_err();
+    // A sole job may return an error in order to restart.
+    assert_prints(&texts, || judge(reader()).unwrap());
+    let refused = alone(async |_| Err("connection refused".into()));
+    let text = judge(refused.deny_all_warnings()).unwrap_err().to_string();
+    assert!(text.contains("connection refused") && !text.contains("starts empty"), "{text}");
+    judge(with_writer(reader(), "config").deny_all_warnings()).unwrap();
+    let failure = judge(reader().deny_all_warnings()).unwrap_err();
     assert_eq!(failure.invariant(), Some("failing-client"), "{failure}");
     assert!(texts.iter().all(|text| failure.to_string().contains(text)), "{failure}");
 }
@@ -70,7 +76,7 @@ fn client_never_reaches_the_cluster() {
         pending().await
     });
     assert_clean(|| judge(with_writer(peer, "key")).unwrap());
-    assert_eq!(judge(idle()).unwrap_err().invariant(), Some("idle-client"));
+    assert_eq!(judge(idle().deny_all_warnings()).unwrap_err().invariant(), Some("idle-client"));
 }
 
 #[test]
@@ -102,12 +108,15 @@ fn keeper_is_dropped() {
     });
     assert_clean(|| judge(shared).unwrap());
     assert_clean(|| judge(with_writer(service(Stream::Read), "service")).unwrap());
-    assert_prints(&["without any fault"], || judge(service(Stream::Dropped)).unwrap());
+    for stream in [Stream::Dropped, Stream::Read] {
+        let texts = ["without any fault", "allow_lost_keys", "fails the test at this.\n"];
+        assert_prints(&texts, || judge(service(stream)).unwrap());
+    }
 
     let directory = tempfile::tempdir().unwrap();
     // The second test has only the scenario that the first has saved.
     for seeds in [0..1, 0..0] {
-        let simulation = service(Stream::Read).members(1).deny_warnings().seeds(seeds);
+        let simulation = service(Stream::Read).members(1).deny_all_warnings().seeds(seeds);
         let failure = simulation.regressions(directory.path()).try_run().unwrap_err();
         assert_eq!(failure.invariant(), Some("unrenewed-lease"), "{failure}");
         assert!(failure.to_string().contains("faults:   0\n"), "{failure}");
@@ -150,4 +159,37 @@ fn renews_are_too_rare() {
     };
     assert_prints(&["without any fault, that lease"], || judge(service(7)).unwrap());
     assert_clean(|| judge(service(4)).unwrap());
+}
+
+#[test]
+fn standby_does_not_renew() {
+    let election = |cancels: bool| {
+        let leader = alone(async |client| {
+            let mut etcd = etcd(&client).await?;
+            let lease = grant(&mut etcd).await?;
+            etcd.campaign("leader", "", lease).await?;
+            renew(etcd, lease).await;
+            Err("the lease is lost".into())
+        });
+        leader.client("standby", async move |client| {
+            sleep(2 * SECOND).await;
+            let mut etcd = etcd(&client).await?;
+            let lease = grant(&mut etcd).await?;
+            let mut candidate = etcd.clone();
+            let campaign =
+                tokio::spawn(async move { candidate.campaign("leader", "", lease).await });
+            sleep(SECOND).await;
+            if cancels {
+                campaign.abort();
+            }
+            sleep(7 * SECOND).await;
+            renew(etcd, lease).await;
+            pending().await
+        })
+    };
+    assert_prints(&[r#"client "standby" is told"#, "(unrenewed-lease)"], || {
+        judge(election(false)).unwrap();
+    });
+    assert_clean(|| judge(election(true)).unwrap());
+    assert_clean(|| judge(election(false).allow_lost_keys(["leader/"])).unwrap());
 }

@@ -25,8 +25,6 @@ pub(in crate::monitor) struct Lease {
     pub(in crate::monitor) checked_at: Duration,
     /// The call that carried the last renew.
     pub(in crate::monitor) stream: Option<CallId>,
-    /// Whether the process has closed its side of that call, and waited for the server to end it.
-    pub(in crate::monitor) is_stream_drained: bool,
     pub(in crate::monitor) renews: u64,
     /// When a response first reported the lease as expired.
     pub(in crate::monitor) expiry_told_at: Option<Duration>,
@@ -60,7 +58,6 @@ impl Leases {
     pub(super) fn handle_renew(&mut self, now: Duration, id: i64, stream: CallId) {
         let lease = self.entry(now, id);
         lease.stream = Some(stream);
-        lease.is_stream_drained = false;
         lease.renews += 1;
         lease.unanswered_since.get_or_insert(now);
         lease.renewal = match lease.renewal {
@@ -98,7 +95,6 @@ impl Leases {
 
     pub(super) fn handle_stream_end(&mut self, stream: CallId, end: CallEnd) {
         for lease in self.all.values_mut().filter(|lease| lease.stream == Some(stream)) {
-            lease.is_stream_drained = end == CallEnd::Finished;
             if end == CallEnd::Failed && lease.renewal == Renewal::Settled {
                 lease.renewal = Renewal::InDoubt;
             }
@@ -130,7 +126,6 @@ impl Leases {
             renewed_until: Duration::ZERO,
             checked_at: Duration::ZERO,
             stream: None,
-            is_stream_drained: false,
             renews: 0,
             expiry_told_at: None,
             unanswered_since: None,

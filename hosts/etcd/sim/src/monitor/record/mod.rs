@@ -39,7 +39,8 @@ pub(super) struct Record {
     pub(super) holds: BTreeMap<Vec<u8>, Hold>,
     /// By lease, a key that the process has put again under another lease.
     pub(super) superseded: BTreeMap<i64, Vec<u8>>,
-    /// The keys that the process held when it was first told that their lease had expired, with that lease and time.
+    /// The keys that the process held or waited for when it was first told that their lease had expired, with that lease
+    /// and time.
     pub(super) lapses: BTreeMap<Vec<u8>, (i64, Duration)>,
     pub(super) seen: Seen,
     pub(super) watches: Watches,
@@ -139,9 +140,7 @@ impl Record {
                 let LeaseKeepAliveResponse { id, ttl, .. } = decode(response);
                 self.leases.handle_renewed(now, id, ttl);
                 if ttl <= 0 {
-                    for (key, _) in self.holds.iter().filter(|(_, hold)| hold.lease == id) {
-                        self.lapses.entry(key.clone()).or_insert((id, now));
-                    }
+                    self.lapse(now, id);
                     self.retries.handle_failure(now, &method, request);
                 }
             }
@@ -225,6 +224,19 @@ impl Record {
             {
                 self.superseded.insert(old.lease, request.key);
             }
+        }
+    }
+
+    fn lapse(&mut self, now: Duration, lease: i64) {
+        let held = self.holds.iter().filter(|(_, hold)| hold.lease == lease);
+        let queued =
+            self.calls.values().filter(|call| ["Lock", "Campaign"].contains(&&*call.method));
+        let queued = queued.map(|call| decode::<LockRequest>(&call.last_request));
+        let queued = queued
+            .filter(|request| request.lease == lease)
+            .map(|request| [&request.name, format!("/{lease:x}").as_bytes()].concat());
+        for key in held.map(|(key, _)| key.clone()).chain(queued) {
+            self.lapses.entry(key).or_insert((lease, now));
         }
     }
 
