@@ -63,6 +63,8 @@ pub(super) fn generate(seed: u64, subject: Subject, is_raft: bool) -> Script {
     }
     if subject == Overlaps {
         focus.overlap();
+    } else if subject == Storage && !is_raft && Draw::stream(seed, "restore").chance(15) {
+        focus.restore_repeatedly();
     } else {
         focus.disturb(subject);
     }
@@ -343,6 +345,19 @@ impl Focus<'_> {
         if has_snapshots && scenario.offers(&[Need::ModelledLog, Need::Peers]) && draw.chance(40) {
             let trigger = triggers::snapshots(draw, limits);
             scenario.steps.push(step(draw.moment(*until / 2), trigger));
+        }
+    }
+
+    /// The cluster is restored from one copy again and again, so terms and indexes repeat. Generated lease IDs must not.
+    fn restore_repeatedly(&mut self) {
+        let member = self.draw.member(self.scenario.members);
+        self.add(self.until / 8, Instruction::Fault(Fault::CopyDisk { member }));
+        for at in [self.until / 4, self.until * 5 / 8] {
+            self.add(at, Instruction::Fault(Fault::Restore { member }));
+        }
+        for turn in 1..32 {
+            let grant = Request::Grant { id: None, ttl: self.until.into() };
+            self.add(whole_millis(self.until * turn / 32), to_leader(grant));
         }
     }
 
