@@ -570,13 +570,14 @@ function lower(events, t) {
   return a;
 }
 
-// The leases that have a lane at first: those of violations, then of no herd, then one of each herd.
+// The leases that have a lane at first: those of violations, then of no herd, then one of each herd. The
+// audit's leases say nothing about the scenario.
 function firstLeases(model) {
   const first = new Set(model.header.focus.leases.map(String));
   for (const v of model.violations) if (v.lease != null) first.add(String(v.lease));
   const herds = model.header.herds.map((h) => [BigInt(h.first), BigInt(h.first) + BigInt(h.leases)]);
   const ofHerd = (id) => herds.some(([a, b]) => BigInt(id) >= a && BigInt(id) < b);
-  const named = [...model.leases.keys()];
+  const named = [...model.leases.keys()].filter((id) => model.leases.get(id).client !== 'audit');
   for (const id of named.filter((id) => !ofHerd(id))) if (first.size < 10) first.add(id);
   for (const [a] of herds) if (model.leases.has(String(a))) first.add(String(a));
   return [...first].filter((id) => model.leases.has(id));
