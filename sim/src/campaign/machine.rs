@@ -8,6 +8,7 @@
 use std::error::Error;
 use std::fs;
 use std::future::poll_fn;
+use std::io::ErrorKind;
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::mpsc;
@@ -62,11 +63,7 @@ fn check_store(directory: &Path) -> Done {
     let copy = directory.join("copy");
     let [first, second] = [1, 2].map(|id| LeaseId::new(id).expect("it is not zero"));
     let refused = RedbBackend::open(directory.join("none/leases.redb")).map(drop);
-    let says = |error: BackendError| error.to_string().contains("create it first");
-    ensure(
-        refused.is_err_and(says),
-        "the error for a missing directory does not say to create it",
-    )?;
+    ensure(has_kind(refused, ErrorKind::NotFound), "a missing directory is not reported as such")?;
     let left_over = directory.join("leases.redb.new.1.0");
     fs::write(&left_over, "")?;
     let mut store = RedbBackend::open(&path)?;
@@ -97,8 +94,11 @@ fn check_store(directory: &Path) -> Done {
         "a removed store takes a commit",
     )?;
     let refused = RedbBackend::open(directory).map(drop);
-    let says = |error: BackendError| error.to_string().contains("it is a directory");
-    ensure(refused.is_err_and(says), "a directory is accepted as a store")
+    ensure(has_kind(refused, ErrorKind::IsADirectory), "a directory is accepted as a store")
+}
+
+fn has_kind(result: Result<(), BackendError>, kind: ErrorKind) -> bool {
+    matches!(result, Err(BackendError::Io { error, .. }) if error.kind() == kind)
 }
 
 /// Grants two leases. One expires, and the other survives a restart.

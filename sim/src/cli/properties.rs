@@ -41,19 +41,20 @@ pub(crate) fn run(tool: &Tool, args: &PropertiesArgs) -> u8 {
         return target.write_json(0, &document);
     }
     let mut text = String::new();
+    let mut retired = String::from("\nRetired:\n");
     for (id, title, needs, broken_by) in properties {
-        let _ = writeln!(text, "{title} ({id})");
         if let Some(successor) = successor(id) {
-            let _ = writeln!(text, "    retired: covered by {successor}");
+            let _ = writeln!(retired, "{title} ({id}): covered by {successor}");
             continue;
         }
+        let _ = writeln!(text, "{title} ({id})");
         for (label, value) in [("needs", needs), ("violated by", broken_by)] {
             if !value.is_empty() {
                 let _ = writeln!(text, "    {label} {value}");
             }
         }
     }
-    print(&text);
+    print(&(text + &retired));
     0
 }
 

@@ -317,7 +317,7 @@ fn member_logs_use_virtual_time() {
 fn list_properties() {
     let table = stdout(&sim(&["properties"]));
     assert!(Property::ALL.iter().all(|property| table.contains(property.title())), "{table}");
-    assert_eq!(Property::S10.broken_by(), "#9360, #9496, #9699, #11495; bug 15, 16, 47, 49");
+    assert_eq!(Property::S10.broken_by(), "etcd #9360, #9496, #9699, #11495; bug 15, 16, 47, 49");
     let json = stdout(&sim(&["properties", "--json", "-"]));
     let json: serde_json::Value = serde_json::from_str(&json).expect("it is JSON");
     let ids: Vec<&str> = json["properties"]
