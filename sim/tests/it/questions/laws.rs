@@ -128,7 +128,7 @@ fn effective_fault_has_its_own_event() {
     holds(CASES, |file: &File| {
         let [steps, _] = file.results(", ");
         let trace = file.sim(", ", "replay a.toml");
-        let mut events = Vec::from_iter(trace.lines());
+        let mut events = Vec::from_iter(trace.lines().filter(|line| line.starts_with("    ")));
         // The first step is the recipe. Each fault takes the last event of its kind that is left.
         for (number, (kind, _)) in file.faults.iter().enumerate().rev() {
             let step = &steps[number + 1];

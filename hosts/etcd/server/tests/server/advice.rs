@@ -145,7 +145,7 @@ async fn member_restored_alone_resumes_once_the_others_are_emptied() {
     servers.extend([2, 3].map(|id| start_empty(id, &peers)));
 
     let (message, advice) = refusal(&mut servers[0]).await;
-    assert_eq!(advice, [Advice::Replace, Advice::Resume]);
+    assert_eq!(advice, [Advice::Replace, Advice::ReadCopy, Advice::Resume]);
     assert!(message.contains("emptied"), "{message}");
     resume(&message);
     servers[0].spawn().ready().await;
@@ -162,7 +162,7 @@ async fn stores_that_releases_have_barred() {
         let mut server = member(2, &peers, "");
         unpack(&format!("{release}/barred/lessor.redb.gz"), &file(&server, STORE));
         let (message, advice) = refusal(&mut server).await;
-        assert_eq!(advice, [Advice::Rejoin, Advice::Resume], "{release}");
+        assert_eq!(advice, [Advice::Rejoin, Advice::ReadCopy, Advice::Resume], "{release}");
         assert!(message.contains("keep this member's files"), "{message}");
 
         // A program that embeds the library gets the command too.
@@ -196,7 +196,7 @@ fn released_bar_code_decides_advice() {
     drop(database);
 
     let bar = Recovery::new(LogIndex(0)).diagnose_bar(&store).unwrap().unwrap();
-    assert_eq!(bar.advice(), [Advice::Rejoin, Advice::Resume]);
+    assert_eq!(bar.advice(), [Advice::Rejoin, Advice::ReadCopy, Advice::Resume]);
     assert_eq!(
         bar.condition(),
         "member 1 has replaced this member's group by a different one, which lacks any write that only the old group has"
