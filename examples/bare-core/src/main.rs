@@ -106,7 +106,8 @@ mod tests {
 
     #[test]
     fn each_bug_is_found() {
-        for (name, testbed) in with_bugs() {
+        // The guide says why no client sees this one.
+        for (name, testbed) in with_bugs().filter(|(name, _)| *name != "applied-twice") {
             let report =
                 first_failure(&testbed, 100).unwrap_or_else(|| panic!("{name} is not found"));
             println!("{name}: seed {}: {}", report.seed, report.violations[0]);

@@ -24,6 +24,7 @@ use crate::scenario::{Instruction, PartName, Script, ScriptStep};
 mod application;
 mod clients;
 pub(crate) mod draw;
+mod races;
 mod raft;
 mod recipes;
 mod staged;
@@ -53,6 +54,8 @@ const PROFILES: &[(Profile, [u32; 3])] = &[
 enum Profile {
     /// Any client and any fault.
     Swarm,
+    /// For a custom host.
+    Race,
     Modelled(Subject),
     Raft(Subject),
 }
@@ -71,6 +74,7 @@ impl Selection {
     pub(crate) fn generate(&self, seed: u64) -> Script {
         let mut scenario = match self.profile(seed) {
             Profile::Swarm => self.swarm(seed),
+            Profile::Race => self.with_parts(races::generate(seed)),
             Profile::Modelled(subject) => subjects::generate(seed, subject, false),
             Profile::Raft(subject) => subjects::generate(seed, subject, true),
         };
@@ -85,8 +89,14 @@ impl Selection {
     }
 
     /// Draws a seed's profile. The subjects rely on the built-in parts, so a campaign with a custom part gets only
-    /// swarms.
+    /// swarms and races.
     fn profile(&self, seed: u64) -> Profile {
+        let can_race = self.host.as_ref().is_some_and(|host| *host != PartName::DRIVER)
+            && self.log.as_ref().is_none_or(|log| *log == PartName::MODELLED)
+            && self.members.contains(&races::MEMBERS);
+        if can_race && Draw::stream(seed, "profile").chance(12) {
+            return Profile::Race;
+        }
         let logs = [None, Some(PartName::MODELLED), Some(PartName::RAFT)];
         let column = logs.iter().position(|log| *log == self.log).filter(|_| self.is_built_in());
         let Some(column) = column else { return Profile::Swarm };
@@ -98,11 +108,7 @@ impl Selection {
         self.store.is_none() && self.host.is_none()
     }
 
-    fn swarm(&self, seed: u64) -> Script {
-        let is_local = self.log.as_ref() == Some(&PartName::LOCAL);
-        let is_alone = is_local || *self.members.end() == 1;
-        let mut scenario =
-            if is_alone { for_standalone(seed) } else { swarm::for_sizes(seed, &self.members) };
+    fn with_parts(&self, mut scenario: Script) -> Script {
         scenario.store = self.store.clone().unwrap_or(scenario.store);
         scenario.host = self.host.clone().unwrap_or(scenario.host);
         if scenario.host != PartName::DRIVER && scenario.store == PartName::REDB_KEYS {
@@ -110,6 +116,15 @@ impl Selection {
             scenario.store = PartName::REDB;
         }
         scenario.drop_unsupported_steps();
+        scenario
+    }
+
+    fn swarm(&self, seed: u64) -> Script {
+        let is_local = self.log.as_ref() == Some(&PartName::LOCAL);
+        let is_alone = is_local || *self.members.end() == 1;
+        let scenario =
+            if is_alone { for_standalone(seed) } else { swarm::for_sizes(seed, &self.members) };
+        let scenario = self.with_parts(scenario);
         let mut scenario = match &self.log {
             Some(log) if *log == PartName::RAFT => {
                 // Raft's episodes choose their own number of members.
