@@ -57,7 +57,7 @@ mod tests;
 
 pub(crate) use self::clients::{CallFault, Summary};
 pub(crate) use self::clients::{Life, renewed};
-pub use self::clients::{Severity, Warning};
+pub use self::clients::{Severity, UNRENEWED_LEASE, Warning};
 pub(crate) use self::operations::Restored;
 pub(crate) use self::parts::action::{ClientTask, HostAction};
 pub(crate) use self::parts::pipe::{Endpoint, Pipe, Readable, Route, Written};

@@ -50,7 +50,11 @@ fn handle_host_matches_built_in_coverage() {
                 own.violations
             );
             let built_in = testbed.replay(&Scenario { host: PartName::DRIVER, ..scenario });
-            let missing = &(&observed(&built_in) - &observed(&own)) - &own.hidden;
+            let mut missing = &(&observed(&built_in) - &observed(&own)) - &own.hidden;
+            // Without the tap no trigger fires, so its faults are not even injected.
+            missing.retain(|it| {
+                tap || !built_in.faults.contains_key(it) || own.faults.contains_key(it)
+            });
             assert!(missing.is_empty(), "tap {tap}, {}: {missing:?}", own.name);
             all.extend(observed(&own));
         }
@@ -78,7 +82,10 @@ fn untapped_host_raises_no_false_alarm() {
         "schema = 1\nduration = \"1m\"\n[ending]\nat = \"1s\"",
     ] {
         let script = Script::from_toml("own.toml", &format!("host = 'own'\n{text}")).unwrap();
-        let report = testbed.replay_script(&script);
+        let mut report = testbed.replay_script(&script);
+        // An expectation on a store is reported as unchecked, and not as missed.
+        report.without_effect.retain(|line| !line.contains("only the tap shows a member's store"));
+        assert!(report.unmet.is_empty(), "{:?}", report.unmet);
         assert_eq!((report.violations, report.without_effect), (vec![], vec![]), "{text}");
     }
 }

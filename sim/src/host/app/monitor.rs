@@ -26,8 +26,6 @@ pub trait Monitor: Any + Send + Sync {
 pub const EARLY_EXIT: &str = "early-exit";
 /// The kind of the warning about a client whose messages cannot be decoded.
 pub const OPAQUE_CLIENT: &str = "opaque-client";
-/// The kind of the warning about a client that loses a lease because it does not renew it.
-pub const UNRENEWED_LEASE: &str = "unrenewed-lease";
 
 /// What a monitor warns of.
 pub struct Scope<'a> {

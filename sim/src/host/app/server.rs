@@ -23,7 +23,6 @@ use super::Client;
 use super::addresses::{SERVER_PORT, split};
 pub use super::monitor::{
     Caller, Connection, EARLY_EXIT, Monitor, Note, NoteKind, OPAQUE_CLIENT, Observation, Scope,
-    UNRENEWED_LEASE,
 };
 use super::net::{ClientNetwork, Origin};
 use super::process::Process;
@@ -37,7 +36,7 @@ use crate::host::{Shared, SimRuntime, lock};
 pub use crate::judge::KeyRange;
 pub use crate::scenario::behaviour::{Behaviour, Occurrence};
 use crate::world::World;
-pub use crate::world::{Severity, Warning};
+pub use crate::world::{Severity, UNRENEWED_LEASE, Warning};
 
 /// One run of a member's server program, on a tokio runtime that pauses and ends with the member.
 pub type Program = Box<dyn FnOnce(ServerSeat) -> BoxFuture<'static, ()> + Send>;

@@ -28,7 +28,7 @@ use self::client::Client;
 use self::locks::Locks;
 pub(super) use self::recipes::Recipes;
 pub(crate) use self::summary::{Life, Summary};
-pub use self::summary::{Severity, Warning};
+pub use self::summary::{Severity, UNRENEWED_LEASE, Warning};
 use crate::generate::Survey;
 use crate::generate::draw::Draw;
 use crate::model::text::name_of_request;

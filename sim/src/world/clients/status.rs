@@ -6,8 +6,7 @@ use std::time::Duration;
 use lessor::{Error, Item, LeaseId, LogIndex, RequestError, Response};
 
 use super::locks::Wait;
-use super::{Severity, Warning};
-use crate::host::app::server::UNRENEWED_LEASE;
+use super::{Severity, UNRENEWED_LEASE, Warning};
 use crate::judge::{Finding, Subject, Topic};
 use crate::record::tag::Tag;
 use crate::record::trace::Line;

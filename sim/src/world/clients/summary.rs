@@ -37,6 +37,9 @@ pub(crate) struct Life {
     pub(crate) expired: Option<(Duration, LeaseId)>,
 }
 
+/// The kind of the warning about a client that loses a lease because it does not renew it.
+pub const UNRENEWED_LEASE: &str = "unrenewed-lease";
+
 /// A warning that a running client is stuck at the end of a run. Detecting that needs no invariant.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Warning {
