@@ -339,7 +339,7 @@ fn idle_client_proves_nothing() {
     let directory = tempfile::tempdir().unwrap();
     let simulation = etcd_simulation(|| ()).client("a", async |_| Err("no such setting".into()));
     let simulation =
-        simulation.members(1).seeds(0..1).deny_warnings().regressions(directory.path());
+        simulation.members(1).seeds(0..1).deny_all_warnings().regressions(directory.path());
     let text = simulation.try_run().unwrap_err().to_string();
     assert!(text.contains("proves nothing") && text.contains("no such setting"), "{text}");
 }

@@ -42,6 +42,8 @@ pub(super) struct Record {
     /// The keys that the process held or waited for when it was first told that their lease had expired, with that lease
     /// and time.
     pub(super) lapses: BTreeMap<Vec<u8>, (i64, Duration)>,
+    /// By lease, the key of its last Lock or Campaign call, unless that call has won or was cancelled.
+    queued: BTreeMap<i64, Vec<u8>>,
     pub(super) seen: Seen,
     pub(super) watches: Watches,
     pub(super) retries: Retries,
@@ -105,6 +107,7 @@ impl Record {
             "Lock" | "Campaign" => {
                 let LockRequest { name, lease } = decode(message);
                 self.leases.handle_use(now, lease, &name);
+                self.queued.insert(lease, [&name, format!("/{lease:x}").as_bytes()].concat());
             }
             "Proclaim" => {
                 let leader = decode::<ResignRequest>(message).leader.unwrap_or_default();
@@ -176,6 +179,8 @@ impl Record {
         if let Some(call) = self.calls.remove(&id) {
             if end == CallEnd::Failed {
                 self.retries.handle_failure(now, &call.method, &call.last_request);
+            } else if ["Lock", "Campaign"].contains(&&*call.method) {
+                self.queued.remove(&decode::<LockRequest>(&call.last_request).lease);
             }
             if call.method == "LeaseKeepAlive" {
                 self.leases.handle_stream_end(id, end);
@@ -229,14 +234,8 @@ impl Record {
 
     fn lapse(&mut self, now: Duration, lease: i64) {
         let held = self.holds.iter().filter(|(_, hold)| hold.lease == lease);
-        let queued =
-            self.calls.values().filter(|call| ["Lock", "Campaign"].contains(&&*call.method));
-        let queued = queued.map(|call| decode::<LockRequest>(&call.last_request));
-        let queued = queued
-            .filter(|request| request.lease == lease)
-            .map(|request| [&request.name, format!("/{lease:x}").as_bytes()].concat());
-        for key in held.map(|(key, _)| key.clone()).chain(queued) {
-            self.lapses.entry(key).or_insert((lease, now));
+        for key in held.map(|(key, _)| key).chain(self.queued.get(&lease)) {
+            self.lapses.entry(key.clone()).or_insert((lease, now));
         }
     }
 
