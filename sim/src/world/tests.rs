@@ -45,7 +45,8 @@ fn delayed_message_arrives_intact() {
     let to = MemberId(2);
     let mut world = World::new(&Script { members: 2, ..scenario() });
     let by = Duration::from_secs(1);
-    world.inject_fault(0, &Fault::Delay { from, to, by: Span(by), span: None });
+    world.faults.outcomes.begin(Duration::ZERO, 0, Some("delay"), 1);
+    world.faults.active_mut().begin(0, Fault::Delay { from, to, by: Span(by), span: None });
     world.send_datagram(Content::Bytes { from, to, bytes: vec![1] });
     world.set_now(Duration::from_millis(500));
     world.send_datagram(Content::Bytes { from, to, bytes: vec![2] });
