@@ -148,10 +148,10 @@ pub(crate) enum LogEdit {
 impl DisruptionKind {
     pub(crate) fn needs(self) -> &'static [Need] {
         match self {
-            Self::Descriptors | Self::Refuse | Self::Reset | Self::Throttle => {
-                &[Need::Streams, Need::ManySeeds]
-            }
-            Self::EditStore | Self::FullSpool | Self::ThrottleDisk => &[Need::ManySeeds],
+            Self::Descriptors | Self::Reset | Self::Throttle => &[Need::Streams, Need::ManySeeds],
+            Self::Refuse => &[Need::Streams, Need::Chance],
+            Self::FullSpool => &[Need::Chance],
+            Self::EditStore | Self::ThrottleDisk => &[Need::ManySeeds],
             Self::LateCommit | Self::LoseLock => {
                 &[Need::BuiltInHost, Need::Datagrams, Need::ManySeeds]
             }
