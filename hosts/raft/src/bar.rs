@@ -22,7 +22,7 @@ pub(crate) enum Cause {
     StoreLost,
     Superseded,
     StillServing,
-    /// The `StillServing` of release 0.1.4, which also stopped a store that had taken writes.
+    /// The `StillServing` of release 0.1.4, whose advice differs.
     Diverged,
 }
 
@@ -54,14 +54,14 @@ impl Bar {
                 .advise(Advice::Rejoin)
 .advise_after("To read what only this store has,", Advice::ReadCopy)
                 .advise_after("If the recovery was a mistake, stop that group and", Advice::Resume),
-            Cause::StillServing => {
-                diagnosis.advise_after("to stay with the old group,", Advice::Replace)
-.advise_after("That loses any write since the recovery; to read those first,", Advice::ReadCopy).advise_after(
+            Cause::StillServing => diagnosis
+                .advise_after("to stay with the old group,", Advice::Replace)
+                .advise_after("That loses any write since the recovery; to read those first,", Advice::ReadCopy)
+                .advise_after(
                     "To go on from this store, or if the old members have been emptied since, stop any that still has \
                     its old store and",
                     Advice::Resume,
-                )
-            }
+                ),
             Cause::Diverged => diagnosis
                 .advise_after(
                     "each may have writes that the other lacks. To keep this store's, stop all old members and",

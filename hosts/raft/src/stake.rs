@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-/// How much depends on a group. Of two related groups, the one with the higher stake never stops. Stored and
-/// sent in this layout.
+/// How much depends on a group. Of two related groups, the one with the lower stake gives way, or the older one at
+/// a tie of writes. Stored and sent in this layout.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug, Serialize, Deserialize)]
 pub(crate) enum Stake {
     #[default]
