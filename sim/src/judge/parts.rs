@@ -111,6 +111,11 @@ impl Parts {
         self.is_tapped && self.shows(Sight::Log)
     }
 
+    /// As `shows_state`, but the built-in host counts before its first input too.
+    pub(crate) fn follows_members(self) -> bool {
+        !self.is_host_custom || self.shows_state()
+    }
+
     pub(crate) fn shows(self, sight: Sight) -> bool {
         match sight {
             Sight::Outside => true,

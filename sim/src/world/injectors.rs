@@ -8,7 +8,7 @@ use super::parts::agenda::Due;
 use super::{ClientTask, HostAction, World};
 use crate::fault::{Context, EditStore, Effect, Flap, Injector, Load, Registry, Retry, Trigger};
 use crate::scenario::operation::{Activity, Disruption, Impaired, Operation, Procedure, Workload};
-use crate::scenario::{Fault, Injection, Instruction, PartName, Span};
+use crate::scenario::{Fault, Injection, Instruction, Span};
 
 enum Started {
     /// The operation is complete. The flag says whether it had an effect.
@@ -208,7 +208,7 @@ impl World {
             return;
         }
         let now = self.now();
-        let has_tap = self.scenario.host == PartName::DRIVER || self.parts().shows_state();
+        let has_tap = self.parts().follows_members();
         let mut all = self.faults.take_injectors(now);
         for running in all.iter_mut().filter(|it| step.is_none_or(|step| step == it.step())) {
             let (mut has_effect, context) =

@@ -11,7 +11,7 @@ use super::parts::steps::Steps;
 use crate::judge::bound::Promise;
 use crate::model::text;
 use crate::scenario::variables::Variables;
-use crate::scenario::{Ending, Fault, Instruction, PartName};
+use crate::scenario::{Ending, Fault, Instruction};
 
 /// How often the world looks for the first primary.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -107,8 +107,8 @@ impl World {
 
     /// The member with the role "primary". Only the tap shows a promotion, so without it that is the leader.
     pub(super) fn running_primary(&self) -> Option<MemberId> {
-        let has_tap = || self.parts().shows_state() || self.scenario.host == PartName::DRIVER;
-        self.running_leader().filter(|it| self.observers.oracle().is_primary(*it) || !has_tap())
+        let has_tap = self.parts().follows_members();
+        self.running_leader().filter(|it| self.observers.oracle().is_primary(*it) || !has_tap)
     }
 
     fn holders(&self) -> Holders {

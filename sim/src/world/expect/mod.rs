@@ -81,7 +81,7 @@ impl World {
             Err(why @ Vacant(Selector::Name(_))) => return self.skip(number, &why.to_string()),
             Err(why) => return self.record_result(number, Some(Actual::Absent), why.to_string()),
         }
-        if self.parts().is_host_custom && condition.reads_store() && !self.parts().shows_state() {
+        if condition.reads_store() && !self.parts().follows_members() {
             return self.skip(
                 number,
                 "only the tap shows a member's store; use a request with an `answer`",
