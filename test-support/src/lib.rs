@@ -2,6 +2,7 @@
 
 #[cfg(feature = "certificates")]
 pub mod certificates;
+pub mod directory;
 #[cfg(feature = "disk")]
 pub mod disk;
 #[cfg(feature = "fuzz")]

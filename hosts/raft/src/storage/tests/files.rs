@@ -1,6 +1,5 @@
 //! A directory of [`Disk`]s, whose names need an fsync of their own.
 
-use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,6 +7,7 @@ use std::sync::{Arc, LazyLock, Mutex};
 
 use lessor::backend::{BackendError, OpenFile, RedbBackend};
 use redb::StorageBackend;
+use test_support::directory::Entries;
 use test_support::disk::{Disk, Power};
 
 use crate::lock;
@@ -17,14 +17,11 @@ pub(super) const STORE: &str = "/store";
 pub(super) const JOURNAL: &str = "/store.journal";
 pub(super) const BLOCK_BYTES: usize = 4_096;
 
-type Names = BTreeMap<PathBuf, Disk>;
-
 #[derive(Debug)]
 pub(super) struct Files {
     pub(super) power: Power,
     pub(super) is_full: AtomicBool,
-    names: Arc<Mutex<Names>>,
-    durable_names: Mutex<Names>,
+    entries: Arc<Mutex<Entries<Disk>>>,
     journal_blocks: usize,
 }
 
@@ -44,12 +41,14 @@ impl Files {
 
     fn with(journal_blocks: usize, all: impl IntoIterator<Item = (PathBuf, Vec<u8>)>) -> Arc<Self> {
         let power = Power::default();
-        let disk = |(path, bytes)| (path, Disk::new(bytes, &power));
-        let names: Names = all.into_iter().map(disk).collect();
+        let mut entries = Entries::default();
+        for (path, bytes) in all {
+            entries.insert(path, Disk::new(bytes, &power));
+        }
+        entries.sync();
         Arc::new(Self {
             is_full: AtomicBool::new(false),
-            durable_names: Mutex::new(names.clone()),
-            names: Arc::new(Mutex::new(names)),
+            entries: Arc::new(Mutex::new(entries)),
             journal_blocks,
             power,
         })
@@ -57,16 +56,13 @@ impl Files {
 
     /// What a power loss leaves. `survives` decides on each name, length and sector that is not durable.
     pub(super) fn after_power_loss(&self, survives: &mut dyn FnMut() -> bool) -> Arc<Self> {
-        let mut names = lock(&self.durable_names).clone();
-        let current = lock(&self.names).clone();
-        names.retain(|path, _| current.contains_key(path) || !survives());
-        names.extend(current.into_iter().filter(|_| survives()));
+        let entries = lock(&self.entries).surviving(survives);
         let content = |(path, disk): (PathBuf, Disk)| (path, disk.surviving_bytes(survives));
-        Self::with(self.journal_blocks, names.into_iter().map(content))
+        Self::with(self.journal_blocks, entries.into_iter().map(content))
     }
 
     pub(super) fn get(&self, path: impl AsRef<Path>) -> io::Result<Disk> {
-        lock(&self.names).get(path.as_ref()).cloned().ok_or(io::ErrorKind::NotFound.into())
+        lock(&self.entries).get(path)
     }
 }
 
@@ -85,13 +81,11 @@ impl FileSystem for Files {
 
     fn create(&self, path: &Path, _: Option<&Path>) -> io::Result<OpenFile> {
         self.power.operate()?;
-        let empty = || Disk::new(Vec::new(), &self.power);
-        let disk = lock(&self.names).entry(path.to_owned()).or_insert_with(empty).clone();
+        let disk = self.get(path).unwrap_or_else(|_| Disk::new(Vec::new(), &self.power));
+        lock(&self.entries).insert(path, disk.clone());
         let content = Box::new(disk.clone());
-        let names = self.names.clone();
-        let is_at = move |path: &Path| {
-            lock(&names).get(path).map(|it| it.is(&disk)).ok_or(io::ErrorKind::NotFound.into())
-        };
+        let entries = self.entries.clone();
+        let is_at = move |path: &Path| Ok(lock(&entries).get(path)?.is(&disk));
         Ok(OpenFile { content, is_at: Box::new(is_at) })
     }
 
@@ -112,7 +106,7 @@ impl FileSystem for Files {
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let disk = self.get(from)?;
         self.remove(from)?;
-        lock(&self.names).insert(to.to_owned(), disk);
+        lock(&self.entries).insert(to, disk);
         Ok(())
     }
 
@@ -125,12 +119,12 @@ impl FileSystem for Files {
 
     fn remove(&self, path: &Path) -> io::Result<()> {
         self.power.operate()?;
-        lock(&self.names).remove(path).map(drop).ok_or(io::ErrorKind::NotFound.into())
+        self.get(path).map(|_| lock(&self.entries).remove(path))
     }
 
     fn sync_directory(&self, _: &Path) -> io::Result<()> {
         self.power.operate()?;
-        lock(&self.durable_names).clone_from(&lock(&self.names));
+        lock(&self.entries).sync();
         Ok(())
     }
 

@@ -1,6 +1,6 @@
 //! One directory of test disks, with hard links, locks, and names that a power loss can undo.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::io::{self, ErrorKind};
 use std::ops::Bound;
 use std::path::Path;
@@ -9,6 +9,7 @@ use std::task::Poll;
 
 use lessor::backend::{Files, OpenFile};
 use redb::StorageBackend;
+use test_support::directory::Entries;
 use test_support::disk::{Disk, Power};
 
 /// The name of the store's file.
@@ -19,9 +20,7 @@ pub(super) struct Directory(Arc<Mutex<State>>);
 
 #[derive(Default)]
 pub(super) struct State {
-    /// In the order of their creation, because temporary names contain the process ID.
-    pub(super) names: Vec<(OsString, Inode)>,
-    synced: Vec<(OsString, Inode)>,
+    pub(super) entries: Entries<Inode>,
     pub(super) power: Power,
     /// A call that fails, by its name.
     pub(super) failing: Option<(&'static str, ErrorKind)>,
@@ -47,34 +46,28 @@ impl Directory {
     }
 
     pub(super) fn find(&self, path: impl AsRef<Path>) -> io::Result<Inode> {
-        let state = self.state();
-        let found = state.names.iter().find(|(name, _)| path.as_ref().ends_with(name));
-        found.map(|(_, inode)| inode.clone()).ok_or(ErrorKind::NotFound.into())
+        self.state().entries.get(name_of(path.as_ref()))
     }
 
     /// Adds a file, whose name is not durable yet.
-    pub(super) fn add(&self, name: impl Into<OsString>, bytes: Vec<u8>) -> Inode {
+    pub(super) fn add(&self, name: impl AsRef<Path>, bytes: Vec<u8>) -> Inode {
         let mut state = self.state();
         let inode = Inode { disk: Disk::new(bytes, &state.power), ..Inode::default() };
-        state.names.push((name.into(), inode.clone()));
+        state.entries.insert(name, inode.clone());
         inode
     }
 
     pub(super) fn unlink(&self, path: impl AsRef<Path>) {
-        self.state().names.retain(|(name, _)| !path.as_ref().ends_with(name));
+        self.state().entries.remove(name_of(path.as_ref()));
     }
 
-    pub(super) fn sync_names(&self) {
-        let state = &mut *self.state();
-        state.synced.clone_from(&state.names);
-    }
-
+    /// What a power loss leaves. It undoes every change to the names since the last fsync.
     pub(super) fn after_power_loss(&self, survives: &mut dyn FnMut() -> bool) -> Self {
         let after = Self::default();
-        for (name, inode) in &self.state().synced {
+        for (name, inode) in self.state().entries.surviving(&mut || false) {
             after.add(name, inode.disk.surviving_bytes(survives));
         }
-        after.sync_names();
+        after.state().entries.sync();
         after
     }
 
@@ -103,7 +96,9 @@ impl Directory {
     fn link_unless_taken(&self, from: &Path, to: &Path) -> io::Result<bool> {
         let inode = self.find(from)?;
         let is_free = self.find(to).is_err();
-        self.state().names.extend(is_free.then(|| (to.file_name().unwrap().into(), inode)));
+        if is_free {
+            self.state().entries.insert(name_of(to), inode);
+        }
         Ok(is_free)
     }
 }
@@ -121,7 +116,7 @@ impl Files for Directory {
             return Err(ErrorKind::AlreadyExists.into());
         }
         assert!(self.find(path).is_err(), "expected a new temporary name, but got {path:?} again");
-        Ok(self.opened(self.add(path.file_name().unwrap(), Vec::new())).await)
+        Ok(self.opened(self.add(name_of(path), Vec::new())).await)
     }
 
     async fn exists(&self, path: &Path) -> bool {
@@ -150,16 +145,20 @@ impl Files for Directory {
 
     async fn names(&self, _: &Path) -> io::Result<Vec<OsString>> {
         self.begin("names").await?;
-        Ok(self.state().names.iter().map(|(name, _)| name.clone()).collect())
+        Ok(self.state().entries.names().map(OsString::from).collect())
     }
 
     async fn sync(&self, directory: &Path) -> io::Result<()> {
         self.begin("sync").await?;
         if directory == Path::new(if self.state().is_current { "." } else { "data" }) {
-            self.sync_names();
+            self.state().entries.sync();
         }
         Ok(())
     }
+}
+
+fn name_of(path: &Path) -> &OsStr {
+    path.file_name().unwrap_or_default()
 }
 
 /// Returns to the loop that polls the processes, which needs no waker.

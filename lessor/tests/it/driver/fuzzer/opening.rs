@@ -22,7 +22,7 @@ pub(super) fn prepare(world: &mut World) {
     let directory = world.store.directory.clone();
     if !world.store.has_path {
         directory.add(STORE, Vec::new());
-        directory.sync_names();
+        directory.state().entries.sync();
     }
     if world.one_in(2) {
         return;
@@ -73,7 +73,8 @@ pub(super) fn race(world: &mut World) -> RedbBackend {
     }
     expect_eq("the processes that have opened the store", &1, &stores.len());
     if is_new {
-        let names = Vec::from_iter(directory.state().names.iter().map(|it| it.0.clone()));
+        let names =
+            Vec::from_iter(directory.state().entries.names().map(|it| it.as_os_str().to_owned()));
         let expected = UNRELATED.iter().chain(&[STORE]).map(Into::into).collect();
         expect_eq("the files after the store's creation", &expected, &names);
     }
