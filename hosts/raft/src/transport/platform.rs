@@ -18,24 +18,40 @@ use tracing::Instrument as _;
 
 use crate::storage::files::{FileSystem, SystemFiles};
 
-/// The operating system of a member.
+/// The operating system of a member or a client. A client needs only the required methods. A member also needs the next
+/// five, whose defaults panic.
 pub trait Platform: Debug + Send + Sync {
     /// Opens a connection.
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Stream>>;
-    /// Accepts connections.
-    fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Listener>>;
     /// Waits, on a monotonic clock.
     fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()>;
     /// Starts a task.
     fn spawn_detached(&self, task: BoxFuture<'static, ()>);
+
+    /// Accepts connections.
+    fn listen<'a>(&'a self, _address: &'a str) -> BoxFuture<'a, io::Result<Listener>> {
+        unreachable!("{self:?} does not listen")
+    }
+
     /// Runs work that blocks.
-    fn run_blocking(&self, work: Callback) -> BoxFuture<'static, ()>;
+    fn run_blocking(&self, _work: Callback) -> BoxFuture<'static, ()> {
+        unreachable!("{self:?} does not block")
+    }
+
     /// Returns the file system.
-    fn files(&self) -> Arc<dyn FileSystem>;
+    fn files(&self) -> Arc<dyn FileSystem> {
+        unreachable!("{self:?} has no files")
+    }
+
     /// Fills in the random keys that `config` lacks.
-    fn draw_keys(&self, config: lessor::Config) -> lessor::Config;
+    fn draw_keys(&self, _config: lessor::Config) -> lessor::Config {
+        unreachable!("{self:?} opens no engine")
+    }
+
     /// The wall clock, in microseconds since 1970.
-    fn unix_micros(&self) -> u64;
+    fn unix_micros(&self) -> u64 {
+        unreachable!("{self:?} has no wall clock")
+    }
 
     /// Returns a look-up of the address's host name, which starts when it is polled. It yields addresses for
     /// [`connect`](Self::connect). `None` means that `connect` takes the address as it is.
