@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use lessor::{LogIndex, MemberId};
 use lessor_raft::Roster;
 use lessor_raft::machine::{Advice, Diagnosis, Platform as _, Reader, Recovery};
@@ -207,27 +208,30 @@ impl Cluster {
         }
     }
 
-    /// Backs up a restarting member, first without a leader, and then as soon as it knows one.
+    /// Backs up a restarting member, first without a leader, and then as soon as it knows one. It may refuse again only
+    /// if it has lost that leader.
     pub(crate) async fn back_up_during_restart(&mut self, machine: &Arc<Machine>) {
         self.must_start(machine, Start::Usual).await;
         let mut refusal = self.back_up(machine).await.err();
         self.others(machine).iter().for_each(|other| self.spawn(other, Start::Usual));
         for _ in 0..3 {
-            let Some(error) = &refusal else { return };
-            let Some(server) =
-                machine.process().server().filter(|_| error.contains("start a majority"))
-            else {
+            let Some(server) = machine.process().server().filter(|_| refusal.is_some()) else {
                 break;
             };
-            let leader = async || {
+            let leader = async || server.group.status().await.ok()?.leader;
+            let elected = async || {
                 let changed = server.group.role_changed();
-                if server.group.status().await.ok()?.leader.is_none() {
+                if leader().await.is_none() {
                     changed.await;
                 }
-                server.group.status().await.ok()?.leader
+                let deposed = server.group.role_changed();
+                leader().await.map(|_| deposed)
             };
-            self.run.eventually(Rule::Recoverable, "a leader", leader).await;
+            let deposed = self.run.eventually(Rule::Recoverable, "a leader", elected).await;
             refusal = self.back_up(machine).await.err();
+            if refusal.is_some() && leader().await.is_some() && deposed.now_or_never().is_none() {
+                break;
+            }
         }
         if let Some(error) = refusal {
             self.has_no_remedy::<()>(machine, &error).await;
