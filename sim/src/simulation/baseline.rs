@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::failure::Failure;
 use super::job::Outcome;
-use super::liveness::Denial;
+use super::liveness::{Denial, record_denied};
 use super::runner::Runner;
 use crate::host::app::server::{EARLY_EXIT, OPAQUE_CLIENT, UNRENEWED_LEASE};
 use crate::scenario::Script;
@@ -54,6 +54,7 @@ impl Runner {
             if is_denied && self.is_worth_reporting(failures, &warning.kind) {
                 let file = self.save(&scenario, &outcome);
                 let failure = self.explain(&scenario, &outcome, file, Some(&warning))?;
+                record_denied(self.invocation.seeds.start, &warning)?;
                 failures.push((warning.kind, failure));
             }
         }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::failure::Failure;
 use super::job::{Checks, Job, Outcome};
 use super::runner::{Runner, warn};
+use crate::model::harness::Record;
 use crate::scenario::Script;
 use crate::world::{Severity, Warning};
 
@@ -183,3 +184,15 @@ fn find<'a>(outcome: &'a Outcome, like: &Warning) -> Option<&'a Warning> {
 
 const STATIC_CLIENT: &str = "The likely cause is a connection in a static, such as a `OnceCell`, whose tasks have ended with an \
 earlier process. Create it in the client's `main` and pass it on, or reset the static there.";
+
+/// Tells `bugs` that the test fails at this warning. The warning's kind stands for the violated property.
+pub(super) fn record_denied(seed: u64, warning: &Warning) -> Result<(), Failure> {
+    let kind = &warning.kind;
+    let record = Record::Failed {
+        seed,
+        id: kind.clone(),
+        title: kind.clone(),
+        finding: warning.to_string(),
+    };
+    record.write().map_err(Failure::other)
+}

@@ -5,6 +5,7 @@ use std::sync::Mutex;
 
 use super::failure::Failure;
 use super::job::Outcome;
+use super::liveness::record_denied;
 use super::runner::Runner;
 use crate::campaign::pool;
 use crate::world::Warning;
@@ -58,6 +59,7 @@ impl Runner {
         for (seed, warning) in denied {
             if self.is_worth_reporting(failures, &warning.kind) {
                 println!("seed {seed}: {warning}");
+                record_denied(seed, &warning)?;
                 failures.push((warning.kind.clone(), self.report_warning(seed, &warning)?));
             }
         }

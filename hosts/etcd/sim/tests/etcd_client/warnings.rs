@@ -101,6 +101,16 @@ fn dead_lease() {
 }
 
 #[test]
+fn denied_warning_is_recorded_for_the_banks() {
+    let results = [("LESSOR_SIM_RESULTS", "/dev/stdout"), ("LESSOR_SIM_SHRINK", "0")];
+    assert_prints_with(&results, &["failed\t", "\tdead-lease\tdead-lease\t"], || {
+        let directory = tempfile::tempdir().unwrap();
+        let simulation = service(OnExpiry::RenewAgain, u32::MAX).members(1).seeds(0..100);
+        simulation.deny_warnings().regressions(directory.path()).try_run().unwrap_err();
+    });
+}
+
+#[test]
 fn lost_key() {
     assert_warns(
         service(OnExpiry::GiveUp, u32::MAX),
