@@ -26,7 +26,8 @@ const V0_1_3: Release = Release("3c44aca");
 const V0_1_4: Release = Release("5fea8c3");
 const V0_1_5: Release = Release("d512dda");
 const V0_1_6: Release = Release("c090396");
-const RELEASES: [Release; 7] = [V0_1_0, V0_1_1, V0_1_2, V0_1_3, V0_1_4, V0_1_5, V0_1_6];
+const V0_1_7: Release = Release("9d770a2");
+const RELEASES: [Release; 8] = [V0_1_0, V0_1_1, V0_1_2, V0_1_3, V0_1_4, V0_1_5, V0_1_6, V0_1_7];
 
 #[test]
 fn scenarios_load() {
@@ -38,11 +39,14 @@ fn scenarios_load() {
         load(release, "scenario-raft.toml");
     }
     load(V0_1_1, "scenario-1.toml");
-    for release in [V0_1_5, V0_1_6] {
+    for release in [V0_1_5, V0_1_6, V0_1_7] {
         load(release, "scenario-late-commit.toml");
         load(release, "scenario-lose-lock.toml");
     }
     load(V0_1_6, "scenario-roles.toml");
+    for name in ["scenario-roles.toml", "scenario-holders.toml", "scenario-ttls.toml"] {
+        load(V0_1_7, name);
+    }
 }
 
 #[test]
@@ -78,6 +82,7 @@ fn campaign_merges() {
         merge(release, "campaign.json", if release == V0_1_1 { 3 } else { 0 });
     }
     merge(V0_1_6, "campaign-3.json", 0);
+    merge(V0_1_7, "campaign-4.json", 0);
 }
 
 #[test]
@@ -146,7 +151,7 @@ fn events_file_renders() {
 
 #[test]
 fn events_file_with_clients_renders() {
-    let released = [V0_1_1, V0_1_2, V0_1_3, V0_1_4, V0_1_5, V0_1_6]
+    let released = [V0_1_1, V0_1_2, V0_1_3, V0_1_4, V0_1_5, V0_1_6, V0_1_7]
         .map(|release| release.unpack("events-2.jsonl.gz"));
     let fields = |events: &str| -> BTreeSet<String> {
         let clients = events.lines().map(parse).filter(|event| event["k"] == "client");
@@ -166,14 +171,17 @@ fn events_file_with_clients_renders() {
 #[test]
 fn events_file_with_holds_renders() {
     let stored = include_str!("../fixtures/events-3.jsonl");
-    assert_eq!(events_in(&picture(stored)), stored);
+    let released = V0_1_7.unpack("events-3.jsonl.gz");
     let scenario = concat!(env!("CARGO_MANIFEST_DIR"), "/../scenarios/two-holders.toml");
     let current = V0_1_1.sim(&["replay", scenario, "--events", "-"]);
     let overlap = [("app-1", true), ("app-2", true), ("app-1", false), ("app-2", false)];
-    for (events, expected) in
-        [(stored, &[("app-1", true), ("app-1", false)][..]), (&current, &overlap)]
-    {
+    for (events, expected) in [
+        (stored, &[("app-1", true), ("app-1", false)][..]),
+        (&released, &overlap),
+        (&current, &overlap),
+    ] {
         assert_eq!(parse(events.lines().next().unwrap())["schema"], "lessor-sim/events@3");
+        assert_eq!(events_in(&picture(events)), events);
         let holds = events.lines().map(parse).filter(|it| it["k"] == "hold" && it["lock"] == "x");
         assert_eq!(
             json!(Vec::from_iter(holds.map(|it| json!([it["by"], it["held"]])))),
@@ -188,6 +196,7 @@ fn events_file_of_failed_run_renders() {
         (V0_1_4, 17, "lease 7 is present, which was not expected"),
         (V0_1_5, 25, "lease 7 is present, which was not expected"),
         (V0_1_6, 25, "expected lease 7 to be absent, but lease 7 is present"),
+        (V0_1_7, 25, "expected lease 7 to be absent, but lease 7 is present"),
     ] {
         let events = release.unpack("events-failed.jsonl.gz");
         let lines = Vec::from_iter(events.lines().map(parse));

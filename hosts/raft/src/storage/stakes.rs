@@ -66,6 +66,9 @@ mod tests {
             ("c090396/member-1", 3_758_361_612, Stake::Chosen),
             ("c090396/member-2", 1_593_190_089, Stake::Chosen),
             ("c090396/restored", 3_958_712_644, Stake::Writes),
+            ("9d770a2/member-1", 4_063_977_590, Stake::Chosen),
+            ("9d770a2/member-2", 2_847_479_795, Stake::Chosen),
+            ("9d770a2/restored", 2_306_488_674, Stake::Writes),
         ] {
             let fixture = File::open(format!("tests/fixtures/{name}.redb.gz")).unwrap();
             let mut store = tempfile::NamedTempFile::new().unwrap();

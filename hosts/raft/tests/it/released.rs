@@ -68,6 +68,10 @@ fn restore_released_stores_and_backups() {
         ("c090396/member-2", true),
         ("c090396/backup", false),
         ("c090396/restored", true),
+        ("9d770a2/member-1", true),
+        ("9d770a2/member-2", true),
+        ("9d770a2/backup", false),
+        ("9d770a2/restored", true),
     ] {
         let directory = tempfile::tempdir().unwrap();
         let [source, path] = ["source", "store"].map(|name| directory.path().join(name));
@@ -93,6 +97,7 @@ fn restore_extends_released_lineage() {
     let of_5fea8c3 = [2_832_546_879, 3_160_097_237, 3_233_667_226];
     let of_d512dda = [261_080_046, 1_709_060_172, 2_529_724_615];
     let of_c090396 = [1_593_190_089, 3_134_397_569, 3_758_361_612];
+    let of_9d770a2 = [617_143_660, 2_847_479_795, 4_063_977_590];
     for (name, founders, founded_at, own_store) in [
         ("5fea8c3/backup", of_5fea8c3, 16, None),
         ("5fea8c3/restored", of_5fea8c3, 500, Some(3_308_485_225)),
@@ -100,6 +105,8 @@ fn restore_extends_released_lineage() {
         ("d512dda/restored", of_d512dda, 500, Some(807_599_250)),
         ("c090396/backup", of_c090396, 16, None),
         ("c090396/restored", of_c090396, 500, Some(3_958_712_644)),
+        ("9d770a2/backup", of_9d770a2, 16, None),
+        ("9d770a2/restored", of_9d770a2, 500, Some(2_306_488_674)),
     ] {
         let directory = tempfile::tempdir().unwrap();
         let [source, path] = ["source", "store"].map(|name| directory.path().join(name));

@@ -117,6 +117,13 @@ fn open_c090396_store() {
     assert_opens_whole(include_bytes!("../../fixtures/c090396/store.redb.gz"), &expected);
 }
 
+#[test]
+fn open_9d770a2_store() {
+    let remaining = [598_000, 3_598_000, 8_999_999_998_000];
+    let expected = checkpointed(0x0382_25de_a3f8_2ae3, 13_449_080_591_280_451_035, remaining);
+    assert_opens_whole(include_bytes!("../../fixtures/9d770a2/store.redb.gz"), &expected);
+}
+
 /// A store with one checkpoint of each lease. `remaining` is in milliseconds, in the order of the lease IDs.
 fn checkpointed(digest: u64, id_salt: u64, remaining: [u64; 3]) -> Stored {
     let lease = |number, ttl, remaining| LeaseRecord {

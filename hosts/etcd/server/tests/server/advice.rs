@@ -157,7 +157,7 @@ async fn member_restored_alone_resumes_once_the_others_are_emptied() {
 
 #[tokio::test]
 async fn stores_that_releases_have_barred() {
-    for release in ["3c44aca", "5fea8c3", "d512dda", "c090396"] {
+    for release in ["3c44aca", "5fea8c3", "d512dda", "c090396", "9d770a2"] {
         let peers = addresses();
         let mut server = member(2, &peers, "");
         unpack(&format!("{release}/barred/lessor.redb.gz"), &file(&server, STORE));

@@ -217,6 +217,11 @@ async fn store_barred_by_c090396() {
     resume_barred_store("c090396").await;
 }
 
+#[tokio::test]
+async fn store_barred_by_9d770a2() {
+    resume_barred_store("9d770a2").await;
+}
+
 /// The fixture names the ports of its peers, so it must not run as a member of their group.
 async fn resume_barred_store(release: &str) {
     let mut server = member(2, &addresses(), "");

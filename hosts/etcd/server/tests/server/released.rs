@@ -55,6 +55,11 @@ async fn open_killed_c090396_server() {
     open_killed_replacement("c090396", 16_055_187_961_937_231_366, 7_290_128_714_595_514_711).await;
 }
 
+#[tokio::test]
+async fn open_killed_9d770a2_server() {
+    open_killed_replacement("9d770a2", 17_900_838_571_485_466_989, 8_444_362_102_763_830_050).await;
+}
+
 /// The member is a replacement, so its ID comes from the `member-id` file and not from its name.
 async fn open_killed_replacement(release: &str, cluster_id: u64, member_id: u64) {
     let files = ["cluster-token", "lessor.redb", "lessor.redb.journal", "member-id"];
@@ -88,7 +93,7 @@ async fn open_killed_server(
 
 #[tokio::test]
 async fn restore_released_backups() {
-    for release in ["e71565a", "3478caa", "3c44aca", "5fea8c3", "d512dda", "c090396"] {
+    for release in ["e71565a", "3478caa", "3c44aca", "5fea8c3", "d512dda", "c090396", "9d770a2"] {
         let mut server = server();
         let [backup, store] =
             ["backup", "lessor.redb"].map(|name| server.directory.path().join(name));
