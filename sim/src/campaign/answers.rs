@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use crate::record::fulfilment::Share;
+
 /// A duration in milliseconds for each seed.
 pub(crate) type Samples = BTreeMap<u64, u64>;
 
@@ -23,7 +25,10 @@ pub(crate) struct Answer {
     /// One entry for each fault after which the condition became true in some seed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) became_true: Vec<Delays>,
-    /// The ranges whose values differ between the missed and the met seeds.
+    /// For `lapsed`: the lapsed clients of each group, by seed.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) lapses: BTreeMap<String, BTreeMap<u64, Share>>,
+    /// An entry for each range, if some seeds have missed it and some have met it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) depends_on: Vec<Dependence>,
 }
@@ -44,7 +49,19 @@ pub(crate) struct Delays {
 #[derive(Serialize, Deserialize)]
 pub(crate) struct RangeValues {
     pub(crate) text: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) key: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) ends_ms: Option<[u64; 2]>,
     pub(crate) ms_by_seed: Samples,
+}
+
+/// The results of the seeds that have drawn from one part of a range.
+#[derive(Default)]
+pub(crate) struct Part {
+    pub(crate) ends_ms: [u64; 2],
+    pub(crate) missed: Share,
+    pub(crate) lapsed: Share,
 }
 
 /// The least and the greatest value of a range among the missed seeds, and among the met ones.
@@ -76,6 +93,9 @@ impl Answer {
         self.unchecked.extend(other.unchecked);
         for (caveat, seeds) in other.caveats {
             *self.caveats.entry(caveat).or_default() += seeds;
+        }
+        for (group, shares) in other.lapses {
+            self.lapses.entry(group).or_default().extend(shares);
         }
         for delays in other.became_true {
             self.add_delays(delays.step, delays.ms_by_seed);
@@ -110,26 +130,28 @@ impl Answer {
         self.missed.iter().filter(|seed| !is_timed(*seed)).count()
     }
 
-    /// Two samples never have quite the same extremes. They differ if chance would hardly keep them apart, or make
-    /// one so narrow.
     fn dependence(&self, range: usize, samples: &Samples) -> Option<Dependence> {
         let [missed, met] = self.split(samples);
-        let missed_ms = extremes(&missed)?;
-        let met_ms = extremes(&met)?;
-        let is_narrow = |group: &Samples, [least, most]: [u64; 2]| {
-            let within =
-                missed.values().chain(met.values()).filter(|it| (least..=most).contains(it));
-            let share = within.count() as f64 / (missed.len() + met.len()) as f64;
-            let count = group.len() as f64;
-            // This bounds the probability that so many random seeds lie within such a share of all.
-            count * (1..group.len()).map(|_| share).product::<f64>() < SIGNIFICANCE
+        Some(Dependence { range, missed_ms: extremes(&missed)?, met_ms: extremes(&met)? })
+    }
+
+    /// Divides a range into equal parts. A value on a border belongs to the upper one.
+    pub(crate) fn parts(&self, range: &RangeValues) -> Vec<Part> {
+        let [least, most] = range.ends_ms.or(extremes(&range.ms_by_seed)).unwrap_or_default();
+        let width = most.saturating_sub(least).div_ceil(PARTS).max(1);
+        let starts = (0..PARTS).map(|part| least + part * width).filter(|start| *start < most);
+        let part = |start: u64| Part {
+            ends_ms: [start, most.min(start.saturating_add(width))],
+            ..Part::default()
         };
-        let orders: f64 =
-            (1..=missed.len()).map(|it| (met.len() + it) as f64 / it as f64).product();
-        let are_apart =
-            (missed_ms[1] < met_ms[0] || met_ms[1] < missed_ms[0]) && 2.0 / orders < SIGNIFICANCE;
-        (are_apart || is_narrow(&missed, missed_ms) || is_narrow(&met, met_ms))
-            .then_some(Dependence { range, missed_ms, met_ms })
+        let mut parts = Vec::from_iter(starts.map(part));
+        for (seed, ms) in range.ms_by_seed.iter().filter(|it| !self.unchecked.contains(it.0)) {
+            let Some(part) = parts.iter_mut().rfind(|it| it.ends_ms[0] <= *ms) else { continue };
+            part.missed.record(self.missed.contains(seed));
+            let shares = self.lapses.values().filter_map(|shares| shares.get(seed));
+            part.lapsed = shares.fold(part.lapsed, Share::plus);
+        }
+        parts
     }
 }
 
@@ -137,4 +159,4 @@ pub(crate) fn extremes(samples: &Samples) -> Option<[u64; 2]> {
     Some([*samples.values().min()?, *samples.values().max()?])
 }
 
-const SIGNIFICANCE: f64 = 0.02;
+const PARTS: u64 = 5;

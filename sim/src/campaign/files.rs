@@ -6,12 +6,13 @@ use serde::{Deserialize, Serialize};
 
 use super::answers::{Answer, RangeValues, Samples};
 use super::seeds::{Ended, MergeError, Tally};
+use crate::host::HostError;
 use crate::record::report::{Report, Verdict};
-use crate::scenario::variables::Drawn;
-use crate::scenario::{Instruction, ScenarioError, Script, ScriptExpect, ScriptStep};
+use crate::scenario::ranges::Range;
+use crate::scenario::{Instruction, PartName, Script, ScriptExpect, ScriptStep};
 
 /// The version of the format. It shares its numbers with that of a [`Tally`], because `merge` reads both.
-pub(crate) const SCHEMA: u64 = 4;
+pub(crate) const SCHEMA: u64 = 5;
 /// The first version, which lacks the fields that have a default.
 pub(crate) const FIRST_SCHEMA: u64 = 3;
 
@@ -35,12 +36,15 @@ pub(crate) struct FileTally {
     /// The name under which failures are saved. It is unique within the campaign.
     pub(crate) name: String,
     pub(crate) log: String,
-    /// The scenario on that log, as TOML.
+    /// The scenario as TOML. With ranges, it still names its own log.
     scenario: String,
     may_miss: bool,
     /// The note that `min_ttl` raises a TTL of the file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) raised_ttl: Option<String>,
+    /// Says which clients were simulated.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) clients: Option<String>,
     pub(crate) steps: Vec<StepCount>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) ranges: Vec<RangeValues>,
@@ -70,8 +74,9 @@ impl FileCampaign {
 
     /// Merges another shard into this one.
     pub(crate) fn merge(&mut self, other: Self) -> Result<(), MergeError> {
-        let scenarios =
-            |it: &Self| Vec::from_iter(it.files.iter().map(|file| file.scenario.clone()));
+        let scenarios = |it: &Self| {
+            Vec::from_iter(it.files.iter().map(|file| (file.scenario.clone(), file.log.clone())))
+        };
         if scenarios(self) != scenarios(&other) {
             return Err(MergeError::OtherCampaign(
                 "its scenario files or its log differ".to_owned(),
@@ -96,14 +101,21 @@ impl FileCampaign {
 
 impl FileTally {
     pub(crate) fn new(file: String, script: &Script) -> Self {
-        let step =
-            |it: &ScriptStep| StepCount { line: it.line, text: it.action_in_words(), effective: 0 };
+        let write = script.step_writer();
+        let step = |it: &ScriptStep| StepCount { line: it.line, text: write(it), effective: 0 };
         let answers = script.steps.iter().filter(|it| it.answer_id().is_some());
-        let answers = answers.map(|it| (it.line, it.action_in_words()));
-        let expects =
-            script.expects.iter().map(|it| (it.line, format!("expect = {}", it.in_words())));
+        let answers = answers.map(|it| (it.line, write(it)));
+        let expects = script
+            .expects
+            .iter()
+            .map(|it| (it.line, format!("expect = {}", script.write_expectation(it))));
         let expectation = |(line, text)| Answer { line, text, ..Answer::default() };
-        let range = |it: Drawn| RangeValues { text: it.range, ms_by_seed: Samples::new() };
+        let range = |it: &Range| RangeValues {
+            text: it.label.clone(),
+            key: Some(it.key.clone()),
+            ends_ms: Some([it.least, it.most].map(millis)),
+            ms_by_seed: Samples::new(),
+        };
         Self {
             file,
             name: script.name.clone(),
@@ -111,27 +123,29 @@ impl FileTally {
             scenario: script.to_toml(),
             may_miss: script.may_miss,
             raised_ttl: script.describe_raised_ttl(),
+            clients: script.describe_clients(),
             steps: fallible_steps(script).map(step).collect(),
-            ranges: script.draw().1.into_iter().map(range).collect(),
+            ranges: script.ranges().iter().map(range).collect(),
             expectations: answers.chain(expects).map(expectation).collect(),
             tally: Tally::default(),
         }
     }
 
-    pub(crate) fn script(&self) -> Result<Script, ScenarioError> {
-        Script::from_toml(format!("{}.toml", self.name), &self.scenario)
+    pub(crate) fn script(&self) -> Result<Script, HostError> {
+        let log =
+            PartName::new(&self.log).ok_or_else(|| format!("there is no log {:?}", self.log))?;
+        Ok(Script::from_toml(format!("{}.toml", self.name), &self.scenario)?.moved_to(&log)?)
     }
 
     /// Counts what became of the steps and expectations in one run of the file's script.
     pub(crate) fn count(&mut self, script: &Script, report: &Report) {
         let seed = report.seed;
         let fulfilment = &report.trace.fulfilment;
-        let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         for (count, step) in self.steps.iter_mut().zip(fallible_steps(script)) {
             count.effective += usize::from(fulfilment.had_effect(step));
         }
-        for (range, drawn) in self.ranges.iter_mut().zip(script.with_seed(seed).draw().1) {
-            range.ms_by_seed.insert(seed, millis(drawn.value));
+        for (range, drawn) in self.ranges.iter_mut().zip(script.draws(seed)) {
+            range.ms_by_seed.insert(seed, millis(drawn));
         }
         let answers = script.steps.iter().filter_map(ScriptStep::answer_id);
         let ids = answers.chain(script.expects.iter().map(ScriptExpect::id));
@@ -143,6 +157,9 @@ impl FileTally {
                 answer.missed.insert(seed);
             } else {
                 answer.unchecked.insert(seed);
+            }
+            for (group, share) in fulfilment.lapses.get(&id).into_iter().flatten() {
+                answer.lapses.entry(group.clone()).or_default().insert(seed, *share);
             }
             if let Some(delay) = fulfilment.delays.get(&id) {
                 let step = fallible_steps(script).position(|it| it.position == Some(delay.step));
@@ -172,4 +189,8 @@ fn fallible_steps(script: &Script) -> impl Iterator<Item = &ScriptStep> {
     script.steps.iter().filter(|step| {
         !matches!(step.action, Instruction::Request { .. }) || !step.variables.members.is_empty()
     })
+}
+
+fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }

@@ -127,6 +127,7 @@ fn run_scenario(tool: &Tool, args: &ReplayArgs) -> Result<u8, u8> {
         print(&scenario.to_toml());
         return Ok(0);
     }
+    let scenario = scenario.drawn();
     check_members(args, scenario.members)?;
     let targets = Targets::open(args)?;
     let name = &scenario.name;
@@ -148,10 +149,11 @@ fn run_scenario(tool: &Tool, args: &ReplayArgs) -> Result<u8, u8> {
         let options = Options { focus, ..options };
         replayed = Replayed::of(&tool.testbed, &args.what, &scenario, Job::Trace(&options));
     }
-    let explained = targets.detail(args, &replayed.report, &scenario.herds)?.map(|detail| {
-        let options = Options { events: Some(detail), until: args.until, ..Options::default() };
-        tool.testbed.run(&scenario, Job::Trace(&options))
-    });
+    let explained =
+        targets.detail(args, &replayed.report, &scenario.released_herds())?.map(|detail| {
+            let options = Options { events: Some(detail), until: args.until, ..Options::default() };
+            tool.testbed.run(&scenario, Job::Trace(&options))
+        });
     drop(progress);
     let about = bundle::is_one(&args.what).then(|| bundle::read(&args.what)).and_then(Result::ok);
     let mut besides: Vec<_> =

@@ -10,18 +10,18 @@ use crate::generate::{for_cluster, for_standalone};
 use crate::scenario::deployment::{Keys, Settings};
 use crate::scenario::operation::{Activity, Fields, Operation, Workload};
 use crate::scenario::recipe::Op;
-use crate::scenario::variables::{Field, Variables};
+use crate::scenario::variables::Variables;
 use crate::scenario::{
     AnswerKind, AtMoment, Clocks, Condition, Configs, Delays, Disks, Ending, Expect, Expectation,
-    Fault, Herd, Injection, Instruction, NetworkSettings, Origin, PartName, ScenarioError, Script,
-    ScriptExpect, ScriptStep, Span, Upkeep,
+    Fault, Herd, Injection, Instruction, NetworkSettings, Origin, PartName, Policy, ScenarioError,
+    Script, ScriptExpect, ScriptStep, Span, Upkeep,
 };
 
 /// The input of a simulated run: settings, requests, faults and expectations.
 ///
 /// It holds all of schemas 1 to 5. A file that has roles, ranges or `times_from` loads as a [`Script`]. A custom checker
 /// or fault sees such a file with the times that it states, and with a number above `members` for each role or name.
-/// It does not see the expectations that schema 7 adds.
+/// It does not see the expectations that schema 7 adds, or a herd's `client` and `writes`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Scenario {
     /// The file name without its extension.
@@ -137,11 +137,12 @@ impl Scenario {
         });
         let of_file = (script.times_from != Origin::Start
             || !script.core.is_empty()
-            || !script.ttl_spreads.is_empty())
+            || script.ranges.is_some()
+            || script.herds.iter().any(|herd| herd.policy != Policy::Plain))
         .then_some(1);
         let lines = steps.map(|it| it.line).chain(expects.map(|it| it.line));
         let Some(line) = lines.min().or(of_file) else { return Ok(script.into()) };
-        let message = "a `Scenario` has no fields for what schemas 6 and 7 add, such as roles, ranges and `lock`; load \
+        let message = "a `Scenario` has no fields for what schemas 6 to 8 add, such as roles, ranges and `lock`; load \
                        the file with `Script::from_file`, and run it with `Testbed::replay_script`";
         Err(ScenarioError::Invalid { path: path.to_owned(), line, message: message.to_owned() })
     }
@@ -278,7 +279,7 @@ impl ScriptExpect {
 macro_rules! convert {
     ($from:ident $(, $own:ident)*) => {
         convert!($from $(, $own)*; name story seed may_miss twins commits_twice forwards members duration store host
-            config log_name log upkeep disks network clocks ending herds)
+            config log_name log upkeep disks network clocks ending)
     };
     ($from:ident $(, $own:ident)*; $($same:ident)*) => {
         Self {
@@ -294,7 +295,8 @@ macro_rules! convert {
 impl From<&Script> for Scenario {
     fn from(script: &Script) -> Self {
         let expects = script.expects.iter().filter_map(ScriptExpect::to_released).collect();
-        let mut scenario = convert!(script, expects);
+        let herds = script.released_herds();
+        let mut scenario = convert!(script, herds, expects);
         let keys = script.deployment.keys(script);
         if !script.has_implied_settings() {
             let keys = toml::Table::try_from(keys).expect("it is a struct");
@@ -312,11 +314,20 @@ impl From<&Scenario> for Script {
         let times_from = Origin::Start;
         let core = Variables::default();
         let is_log_required = false;
-        let ttl_spreads = [].into();
+        let ranges = None;
+        let herds = scenario.herds.iter().cloned().map(Into::into).collect();
         let expects =
             scenario.expects.iter().enumerate().map(ScriptExpect::from_released).collect();
-        let mut script =
-            convert!(scenario, deployment, times_from, core, is_log_required, ttl_spreads, expects);
+        let mut script = convert!(
+            scenario,
+            deployment,
+            times_from,
+            core,
+            is_log_required,
+            ranges,
+            herds,
+            expects
+        );
         for (position, step) in script.steps.iter_mut().enumerate() {
             step.position = Some(position);
         }
@@ -329,6 +340,10 @@ impl From<&Scenario> for Script {
 pub(crate) const TUNE: &str = "tune";
 
 impl Script {
+    pub(crate) fn released_herds(&self) -> Vec<Herd> {
+        self.herds.iter().map(|herd| herd.base.clone()).collect()
+    }
+
     pub(super) fn has_implied_settings(&self) -> bool {
         self.deployment.keys(self) == Settings::of_seed(self.seed).keys(self)
     }
@@ -341,7 +356,6 @@ impl Script {
                 && recipe.op != Op::Open
             {
                 recipe.ttl = None;
-                step.variables.spreads.remove(&Field::Ttl);
             }
         }
     }

@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use lessor::{Error, Item, LeaseId, MemberId, Request, RequestError, Response, Ttl};
 
+use super::etcd_client::{EtcdClient, Servers};
 use super::rotation::Rotation;
 use crate::model::clock::Clock;
-use crate::scenario::Herd;
+use crate::scenario::{Herd, Policy};
 
 /// One client of a client group.
 #[derive(Clone, Debug)]
@@ -29,6 +30,10 @@ pub struct Lessee {
     action: Action,
     target: Whom,
     rotation: Rotation,
+    policy: Policy,
+    /// When the client sent its last write that has committed.
+    written: Duration,
+    etcd: Option<Box<EtcdClient>>,
 }
 
 /// The target of a client's next request: initially the leader, then as responses indicate.
@@ -47,7 +52,13 @@ pub enum Whom {
 enum Action {
     Grant,
     Attach,
+    /// Attach the items again, before a renew.
+    Write,
     Renew,
+    /// Leave the renews to etcd's client.
+    Stream {
+        pings: bool,
+    },
     /// Start a keep-alive guard, and wait for its first renew.
     StartGuard,
     /// Wait for the guard to report a loss.
@@ -88,9 +99,46 @@ impl Lessee {
                 action: Action::Grant,
                 target: Whom::Leader,
                 rotation: Rotation::default(),
+                policy: Policy::Plain,
+                written: at,
+                etcd: None,
             };
             (at, client)
         })
+    }
+
+    pub(crate) fn with_policy(self, policy: Policy) -> Self {
+        Self { policy, ..self }
+    }
+
+    /// Returns etcd's client while that keeps the lease, and starts it if it is due.
+    pub(crate) fn start_etcd(
+        &mut self,
+        now: Duration,
+        servers: Servers,
+    ) -> Option<&mut EtcdClient> {
+        let Action::Stream { pings } = self.action else { return None };
+        Some(self.etcd.get_or_insert_with(|| Box::new(EtcdClient::new(now, pings, servers))))
+    }
+
+    pub(crate) fn is_streaming(&self) -> bool {
+        matches!(self.action, Action::Stream { .. })
+    }
+
+    /// Handles the exit of a member's process, which closes its connections.
+    pub(crate) fn handle_exit(&mut self, now: Duration, member: MemberId) {
+        self.etcd.iter_mut().for_each(|etcd| etcd.handle_exit(now, member));
+    }
+
+    pub(crate) fn give_up(&mut self) {
+        self.action = Action::Idle;
+    }
+
+    /// When the TTL begins for this client, if the grant or renew that it has `sent` succeeds. etcd's client keeps a
+    /// deadline of its own.
+    pub(crate) fn guarantee_start(&self, sent: Duration) -> Option<Duration> {
+        let has_written = self.policy == Policy::Writes && self.action == Action::Renew;
+        self.etcd.is_none().then_some(if has_written { self.written } else { sent })
     }
 
     /// The request to send now; `None` if there is none, or the client has stopped.
@@ -102,8 +150,12 @@ impl Lessee {
         let id = self.lease;
         match self.action {
             Action::Grant => Some(Request::Grant { id: Some(id), ttl: self.ttl }),
-            Action::Attach => Some(Request::Attach { id, items: self.items.clone() }),
-            Action::Renew | Action::StartGuard => Some(Request::Renew { id }),
+            Action::Attach | Action::Write => {
+                Some(Request::Attach { id, items: self.items.clone() })
+            }
+            Action::Renew | Action::StartGuard | Action::Stream { .. } => {
+                Some(Request::Renew { id })
+            }
             Action::AwaitLoss | Action::Idle => None,
         }
     }
@@ -115,7 +167,7 @@ impl Lessee {
     }
 
     pub(crate) fn renews(&self) -> bool {
-        self.keep_alive || self.renew_every.is_some()
+        self.keep_alive || self.renew_every.is_some() || matches!(self.policy, Policy::Etcd { .. })
     }
 
     /// Whether the next request is a guard's first renew.
@@ -166,7 +218,8 @@ impl Lessee {
     /// The current response timeout.
     #[must_use]
     pub fn patience(&self) -> Duration {
-        growing(self.timeout, self.timeouts)
+        let of_server = self.etcd.as_ref().map(|etcd| etcd.servers().request_timeout());
+        of_server.unwrap_or(growing(self.timeout, self.timeouts))
     }
 
     /// Handles a timeout at `member`. The client retries at another member immediately.
@@ -183,6 +236,17 @@ impl Lessee {
         sent: Duration,
         answer: Option<(MemberId, &Result<Response, RequestError>)>,
     ) -> Next {
+        if let Some((etcd, (member, response))) = self.etcd.as_mut().zip(answer) {
+            let is_read =
+                self.action != Action::Idle && etcd.handle_response(now, sent, member, response);
+            let label = match response {
+                _ if !is_read => "too late",
+                Ok(_) => "renewed",
+                Err(RequestError::Refused(_)) => "lost",
+                Err(_) => "not served",
+            };
+            return Next { label, at: is_read.then_some(now) };
+        }
         let again = Some(now + PAUSE);
         if answer.is_some_and(|(_, answer)| matches!(answer, Ok(_) | Err(RequestError::Refused(_))))
         {
@@ -200,6 +264,11 @@ impl Lessee {
                 }
             }
             (Action::Attach, Some(Ok(_))) => ("attached", self.plan_renew(sent)),
+            (Action::Write, Some(Ok(_))) => {
+                self.written = sent;
+                self.action = Action::Renew;
+                ("written", Some(now))
+            }
             (Action::Renew, Some(Ok(_))) => ("renewed", self.plan_renew(sent)),
             (_, Some(Err(RequestError::Refused(_)))) => {
                 self.action = Action::Idle;
@@ -211,18 +280,23 @@ impl Lessee {
             (_, Some(Err(RequestError::NotPrimary { .. }))) => ("not primary", again),
             (_, None) => ("no member reachable", again),
             (Action::StartGuard, Some(Ok(_))) => unreachable!("a guard is no answer"),
-            (Action::AwaitLoss | Action::Idle, Some(Ok(_))) => ("done", None),
+            (Action::AwaitLoss | Action::Stream { .. } | Action::Idle, Some(Ok(_))) => {
+                ("done", None)
+            }
         };
         Next { label, at }
     }
 
     fn plan_renew(&mut self, sent: Duration) -> Option<Duration> {
-        if self.keep_alive {
-            self.action = Action::StartGuard;
-            return Some(sent);
-        }
-        self.action = if self.renew_every.is_some() { Action::Renew } else { Action::Idle };
-        self.renew_every.map(|pause| sent + pause)
+        self.action = match self.policy {
+            Policy::Etcd { pings } => Action::Stream { pings },
+            _ if self.keep_alive => Action::StartGuard,
+            _ if self.renew_every.is_none() => Action::Idle,
+            Policy::Writes => Action::Write,
+            Policy::Plain => Action::Renew,
+        };
+        let pause = self.renew_every.filter(|_| !self.keep_alive).unwrap_or_default();
+        (self.action != Action::Idle).then_some(sent + pause)
     }
 }
 

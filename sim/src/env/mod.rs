@@ -6,6 +6,7 @@ pub mod consensus;
 #[cfg_attr(not(feature = "document-internals"), doc(hidden))]
 pub mod creation;
 pub mod disk;
+pub(crate) mod etcd_client;
 pub mod journal;
 #[cfg_attr(not(feature = "document-internals"), doc(hidden))]
 pub mod lessee;

@@ -17,7 +17,8 @@ use super::{step, to_leader, triggers, whole_millis};
 use crate::scenario::operation::{Activity, Disruption, Procedure};
 use crate::scenario::trigger::{Related, Window};
 use crate::scenario::{
-    Delays, Fault, FaultKind, Herd, Instruction, Need, PartName, Script, ScriptStep, Span, Then,
+    Delays, Fault, FaultKind, Herd, Instruction, Need, PartName, Script, ScriptHerd, ScriptStep,
+    Span, Then,
 };
 
 #[derive(Clone, Copy, PartialEq, Eq, strum::Display)]
@@ -398,7 +399,7 @@ impl Focus<'_> {
     /// Adds up to `most` clients with a lease each.
     fn herd(&mut self, most: u32, ttl: Duration, renew_every: Option<Duration>) -> &mut Herd {
         let (name, first_lease) = [("herd", 1_000), ("flock", 100_000)][self.scenario.herds.len()];
-        self.scenario.herds.push(Herd {
+        self.scenario.herds.push(ScriptHerd::from(Herd {
             name: name.to_owned(),
             leases: 1 + self.draw.below(most),
             first_lease: LeaseId::new(first_lease).expect("it is not 0"),
@@ -411,7 +412,7 @@ impl Focus<'_> {
             patience: None,
             keep_alive: false,
             drift_ppm: None,
-        });
+        }));
         self.scenario.herds.last_mut().expect("it was just added")
     }
 

@@ -129,9 +129,10 @@ impl Testbed {
             }
             Job::Focus(first) if first.focus().is_empty() => return first.clone(),
             Job::Focus(first) => &Options { focus: first.focus(), ..Options::default() },
-            Job::Explain(first) => {
-                &Options { events: Some(Detail::of(first, &scenario.herds)), ..Options::default() }
-            }
+            Job::Explain(first) => &Options {
+                events: Some(Detail::of(first, &scenario.released_herds())),
+                ..Options::default()
+            },
             Job::Break(options, step) => {
                 world.break_at(step);
                 options
@@ -177,8 +178,9 @@ impl Testbed {
             world.stop_at(until);
         }
         let seed = scenario.seed;
+        let network = world.scenario().network;
+        let latency = network.latency..network.latency + network.jitter;
         let world = Arc::new(Mutex::new(world));
-        let latency = scenario.network.latency..scenario.network.latency + scenario.network.jitter;
         let give_up = options.give_up.clone().unwrap_or_default();
         let parts = self.parts_of(scenario);
         let faults = self.faults.clone();

@@ -2,6 +2,7 @@
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::time::Duration;
 
 use lessor::LeaseId;
@@ -21,6 +22,34 @@ pub(crate) struct Fulfilment {
     /// The failed expectations, the earliest first.
     pub(crate) missed: Vec<Miss>,
     pub(crate) delays: BTreeMap<ExpectId, Delay>,
+    /// For each expectation on `lapsed`, the lapsed clients of each herd, or of each other client's name.
+    pub(crate) lapses: BTreeMap<ExpectId, BTreeMap<String, Share>>,
+}
+
+/// So many out of a total.
+#[derive(Clone, Copy, Debug, Default, serde::Serialize, serde::Deserialize)]
+pub(crate) struct Share {
+    pub(crate) count: usize,
+    pub(crate) of: usize,
+}
+
+impl Share {
+    pub(crate) fn record(&mut self, counts: bool) {
+        self.count += usize::from(counts);
+        self.of += 1;
+    }
+
+    pub(crate) fn plus(self, other: &Self) -> Self {
+        Self { count: self.count + other.count, of: self.of + other.of }
+    }
+}
+
+impl fmt::Display for Share {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { count, of } = *self;
+        write!(f, "{count} of {of}")?;
+        if count > 0 { write!(f, " ({:.1}%)", count as f64 * 100.0 / of as f64) } else { Ok(()) }
+    }
 }
 
 impl Fulfilment {

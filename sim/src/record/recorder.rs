@@ -260,6 +260,21 @@ impl Recorder {
         }
     }
 
+    /// Records what has become of the keep-alive stream of a herd's client.
+    pub(crate) fn record_stream(
+        &mut self,
+        at: Duration,
+        member: Option<MemberId>,
+        renew: &Request,
+        label: &str,
+    ) {
+        self.trace.aggregate(at, None, "clients", &(renew, member), label);
+        let leases = || text::leases_of_request(renew);
+        self.record_in_focus(at, None, "clients", leases, |_| {
+            format!("{renew}{}: {label}", of_member(member))
+        });
+    }
+
     /// Records why a client gets no response from a member. `label` is for the counts of client
     /// groups.
     fn no_response(

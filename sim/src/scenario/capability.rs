@@ -71,6 +71,9 @@ impl Script {
         if *log == self.log_name {
             return Ok(self.clone());
         }
+        if self.ranges.is_some() {
+            self.highest().moved_to(log)?;
+        }
         if self.is_log_required {
             return Err("its [log] is `required`".to_owned());
         }

@@ -1,6 +1,6 @@
 //! Converts a parsed file to a scenario, and validates what the file's types cannot express.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
@@ -18,9 +18,10 @@ use super::error::sentence;
 use super::fault::unknown_member;
 use super::file::{self, Ask, File};
 use super::operation::Operation;
+use super::ranges::{self, Ranges};
 use super::settings::Delays;
 use super::span::Span;
-use super::variables::{Variables, is_member};
+use super::variables::is_member;
 use super::{
     AnswerKind, Fault, Instruction, PartName, SCHEMA, ScenarioError, Script, ScriptStep, notation,
     step,
@@ -32,6 +33,38 @@ mod herds;
 mod surroundings;
 
 pub(super) fn parse(path: &Path, text: &str) -> Result<Script, ScenarioError> {
+    let Parsed { mut script, ranges, ending_line } = parse_with(path, text, &mut |it| it.least)?;
+    if !ranges.is_empty() {
+        let highest = parse_with(path, text, &mut |it| it.most)?.script;
+        // Each rule between durations bounds some by another key's, as `duration` bounds `at`. So these draws are
+        // the worst cases.
+        for key in BTreeSet::from_iter(ranges.iter().map(|it| &it.key)) {
+            parse_with(path, text, &mut |it| if it.key == *key { it.least } else { it.most })?;
+        }
+        script.ranges = Some(Ranges { text: text.to_owned(), all: ranges, highest }.into());
+    }
+    changes_of_the_group(&script)
+        .and_then(|()| notation::check_names(&script, ending_line))
+        .map_err(|(line, message)| ScenarioError::Invalid {
+            path: path.to_owned(),
+            line,
+            message,
+        })?;
+    Ok(script)
+}
+
+/// A file with one value of each range. The order of its steps is not checked.
+pub(super) struct Parsed {
+    pub(super) script: Script,
+    ranges: Vec<ranges::Range>,
+    ending_line: usize,
+}
+
+pub(super) fn parse_with(
+    path: &Path,
+    text: &str,
+    choose: &mut dyn FnMut(&ranges::Range) -> Duration,
+) -> Result<Parsed, ScenarioError> {
     let ends: Vec<usize> = text.match_indices('\n').map(|(at, _)| at).collect();
     let line = |at: usize| ends.partition_point(|end| *end < at) + 1;
     let invalid =
@@ -50,6 +83,7 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<Script, ScenarioError> {
         return Err(ScenarioError::OtherSchema { path, line, found });
     }
     let mut document = DeTable::parse(text).map_err(syntax)?;
+    let ranges = ranges::substitute(document.get_mut(), &line, choose).map_err(diagnostic)?;
     let extracted = notation::extract(document.get_mut()).map_err(diagnostic)?;
     let file = File::deserialize(toml::Deserializer::from(document)).map_err(syntax)?;
     let ending_line =
@@ -65,7 +99,8 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<Script, ScenarioError> {
         may_miss: file.may_miss,
         twins: file.twins,
         commits_twice: file.commits_twice,
-        forwards: file.forwards,
+        // A custom host may be unable to forward.
+        forwards: file.forwards.unwrap_or(found >= 8 && file.host == PartName::DRIVER),
         members: checker.members,
         duration: checker.duration,
         times_from: file.times_from,
@@ -88,14 +123,13 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<Script, ScenarioError> {
         core: extracted.core,
         steps: Vec::new(),
         herds: Vec::new(),
-        ttl_spreads: BTreeMap::new(),
+        ranges: None,
         expects: Vec::new(),
     };
     // serde also takes an array for a table, which has no variables.
     let mut of_steps = extracted.steps.into_iter();
     for step in file.step {
         let (variables, downtime) = of_steps.next().unwrap_or_default();
-        checker.latest(&step.get_ref().at, &variables).map_err(diagnostic)?;
         let location = step.span();
         let line = line(location.start);
         let (at, action, named) = checker.step(step.into_inner(), location).map_err(diagnostic)?;
@@ -119,10 +153,7 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<Script, ScenarioError> {
     }
     scenario.steps.sort_by_key(|step| step.at);
     scenario.take_settings_from_steps();
-    changes_of_the_group(&scenario).map_err(|(line, message)| invalid(line, message))?;
     scenario.herds = checker.herds(file.herd, &scenario.steps).map_err(diagnostic)?;
-    let spreads = scenario.herds.iter().map(|herd| herd.first_lease).zip(extracted.herds);
-    scenario.ttl_spreads = spreads.filter(|(_, spread)| !spread.is_zero()).collect();
     let mut of_expects = extracted.expects.into_iter();
     for expect in &file.expect {
         let line = line(expect.span().start);
@@ -133,9 +164,7 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<Script, ScenarioError> {
     if found < 7 {
         scenario.drop_ignored_ttls();
     }
-    notation::check_names(&scenario, ending_line)
-        .map_err(|(line, message)| invalid(line, message))?;
-    Ok(scenario)
+    Ok(Parsed { script: scenario, ranges, ending_line })
 }
 
 /// Checks that the cluster has an initial member, that some member stays, and that none rejoins.
@@ -333,16 +362,6 @@ impl Checker {
             return Ok(MemberId(member.unsigned_abs()));
         }
         Err(diagnostic(location, unknown_member(member, self.members)))
-    }
-
-    /// Checks the upper end of a range in `at`.
-    pub(super) fn latest(
-        &self,
-        at: &Spanned<Span>,
-        variables: &Variables,
-    ) -> Result<(), Diagnostic> {
-        let latest = Span(at.get_ref().0 + variables.at_spread);
-        self.moment("at", &Spanned::new(at.span(), latest)).map(drop)
     }
 
     pub(super) fn moment(&self, name: &str, at: &Spanned<Span>) -> Result<Duration, Diagnostic> {

@@ -54,7 +54,7 @@ impl Checker {
         } else {
             "`at`, the time of the check, or else `from` and `to`"
         };
-        let (at, to) = self.times(expect, &variables)?.ok_or_else(|| needs(times))?;
+        let (at, to) = self.times(expect)?.ok_or_else(|| needs(times))?;
         let mut member = expect.member.as_ref().map(|member| self.member(member)).transpose()?;
         let condition = if let Some(id) = &expect.lease {
             of_lease(lease(id)?, expect)?.ok_or_else(|| {
@@ -94,13 +94,9 @@ impl Checker {
     fn times(
         &self,
         expect: &file::Expect,
-        variables: &Variables,
     ) -> Result<Option<(Duration, Option<Duration>)>, Diagnostic> {
         match (&expect.at, &expect.from, &expect.to) {
-            (Some(at), None, None) => {
-                self.latest(at, variables)?;
-                Ok(Some((value(at).0, None)))
-            }
+            (Some(at), None, None) => Ok(Some((self.moment("at", at)?, None))),
             (None, Some(from), Some(to)) => {
                 if self.moment("from", from)? >= self.moment("to", to)? {
                     let message = format!(

@@ -31,8 +31,7 @@ pub(super) struct File {
     pub(super) twins: bool,
     #[serde(default, rename = "commits_twice")]
     pub(super) commits_twice: bool,
-    #[serde(default)]
-    pub(super) forwards: bool,
+    pub(super) forwards: Option<bool>,
     #[serde(default = "one")]
     pub(super) members: Spanned<i64>,
     pub(super) duration: Spanned<Span>,
@@ -225,6 +224,16 @@ pub(super) struct Herd {
     pub(super) patience: Option<Spanned<Span>>,
     pub(super) keep_alive: Option<bool>,
     pub(super) drift_ppm: Option<Spanned<i32>>,
+    pub(super) client: Option<Spanned<Client>>,
+    pub(super) pings: Option<Spanned<bool>>,
+    pub(super) writes: Option<Spanned<bool>>,
+}
+
+/// A foreign client that a herd imitates.
+#[derive(Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Client {
+    Etcd,
 }
 
 /// An expectation about a point in time or an interval.

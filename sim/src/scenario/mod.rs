@@ -20,11 +20,13 @@ mod error;
 mod expect;
 mod fault;
 mod file;
+mod herd;
 mod injection;
 mod narration;
 mod notation;
 pub(crate) mod operation;
 mod part;
+pub(crate) mod ranges;
 pub(crate) mod recipe;
 mod script;
 mod settings;
@@ -43,6 +45,7 @@ pub(crate) use self::condition::{Condition, ExpectId, LockHolders, ScriptExpect}
 pub use self::error::ScenarioError;
 pub(crate) use self::fault::unknown_member;
 pub use self::fault::{Crash, CrashWhen, Fault, FaultKind, Then};
+pub(crate) use self::herd::{Policy, ScriptHerd};
 pub(crate) use self::injection::Injection;
 pub use self::part::PartName;
 pub use self::script::Script;
@@ -269,4 +272,4 @@ impl AnswerKind {
 }
 
 /// The version of the format that this simulator writes. It reads all earlier ones too.
-pub const SCHEMA: u64 = 7;
+pub const SCHEMA: u64 = 8;

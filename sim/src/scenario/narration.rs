@@ -50,10 +50,19 @@ impl Script {
         lines
     }
 
+    /// Says which clients renew leases, because whether a session survives depends on them.
+    pub(crate) fn describe_clients(&self) -> Option<String> {
+        let herds = self.herds.iter().filter_map(|herd| {
+            Some(format!("{} is {}", herd.name.escape_debug(), herd.describe_client()?))
+        });
+        let recipes = self.has_recipes().then(|| "recipes use lessor's own client".to_owned());
+        herds.chain(recipes).reduce(|all, next| format!("{all}; {next}"))
+    }
+
     /// Says so if the `min_ttl` that follows from the election timeout raises a TTL of the scenario.
     pub(crate) fn describe_raised_ttl(&self) -> Option<String> {
-        let timeout = Span(self.upkeep.election_timeout?);
-        let min_ttl = self.upkeep.default_config().min_ttl;
+        let timeout = Span(self.highest().upkeep.election_timeout?);
+        let min_ttl = self.highest().upkeep.default_config().min_ttl;
         let mut ttls = Vec::from_iter(self.herds.iter().map(|herd| herd.ttl));
         let mut clients = BTreeSet::new();
         for action in self.steps.iter().map(|step| &step.action) {
@@ -71,7 +80,7 @@ impl Script {
         let least = ttls
             .into_iter()
             .min()
-            .filter(|it| *it < min_ttl && self.config.all.min_ttl == min_ttl)?;
+            .filter(|it| *it < min_ttl && self.highest().config.all.min_ttl == min_ttl)?;
         Some(format!(
             "a TTL of {} is raised to {}, the `min_ttl` for an election timeout of {timeout}, as in etcd",
             Span(least.as_duration()),

@@ -1,25 +1,21 @@
 //! Reads and writes [variables](super::variables) in TOML.
 //!
-//! The serde types of faults are released, and take only numbers and single durations. So this module takes the
+//! The serde types of faults are released, and take only numbers for members. So this module takes the
 //! variables out of a parsed document before serde sees it, and puts them into the text that serde has written.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::LazyLock;
-use std::time::Duration;
 
-use lessor::{MemberId, Ttl};
-use strum::VariantArray as _;
+use lessor::MemberId;
 use toml::Spanned;
-use toml::de::{DeTable, DeValue};
+use toml::de::{DeArray, DeTable, DeValue};
 
-use super::check::{Diagnostic, diagnostic};
-use super::variables::{
-    Field, MAX_PLACEHOLDERS, Selector, Variables, placeholder, placeholder_position,
-};
+use super::check::{Diagnostic, MOST_MEMBERS, diagnostic};
+use super::variables::{MAX_PLACEHOLDERS, Selector, Variables, placeholder, placeholder_position};
 use super::{PartName, Script, ScriptStep, Span, span};
 
-type Value<'i> = Spanned<DeValue<'i>>;
+pub(super) type Value<'i> = Spanned<DeValue<'i>>;
 
 /// What was taken out of a document, in the order of its tables.
 #[derive(Default)]
@@ -28,22 +24,18 @@ pub(super) struct Extracted {
     pub(super) steps: Vec<(Variables, Option<Span>)>,
     /// Each expectation's variables, and whether it expects another primary than the one that it names.
     pub(super) expects: Vec<(Variables, bool)>,
-    /// The width of the range in each herd's `ttl`.
-    pub(super) herds: Vec<Duration>,
     pub(super) core: Variables,
 }
 
 /// Leaves values of a wrong type in place, for serde to report.
 pub(super) fn extract(document: &mut DeTable<'_>) -> Result<Extracted, Diagnostic> {
     let mut extracted = Extracted::default();
+    repeat_for_all(document);
     for step in tables(document, "step") {
         extracted.steps.push(of_step(step)?);
     }
     for expect in tables(document, "expect") {
         extracted.expects.push(of_expectation(expect)?);
-    }
-    for herd in tables(document, "herd") {
-        extracted.herds.push(take_range(herd, "ttl")?);
     }
     for ending in tables(document, "ending") {
         take_members(&mut extracted.core, fields(ending, &["core"]))?;
@@ -54,8 +46,36 @@ pub(super) fn extract(document: &mut DeTable<'_>) -> Result<Extracted, Diagnosti
     Ok(extracted)
 }
 
+/// Replaces each step with `member = "all"` by one for each member, unless a step gives a member that name.
+fn repeat_for_all(document: &mut DeTable<'_>) {
+    const NUMBERS: [&str; MOST_MEMBERS as usize] = ["1", "2", "3", "4", "5", "6", "7"];
+    let is_all = |value: &Value<'_>| value.get_ref().as_str() == Some("all");
+    if tables(document, "step").flat_map(|step| fields(step, &["as"])).any(|it| is_all(it)) {
+        return;
+    }
+    let members = document.get("members").and_then(number_of).map_or(1, |count| count.0);
+    let Some(DeValue::Array(steps)) = document.get_mut("step").map(Spanned::get_mut) else {
+        return;
+    };
+    for mut step in std::mem::replace(steps, DeArray::new()) {
+        if !member_of(&mut step).is_some_and(|member| is_all(member)) {
+            steps.push(step);
+            continue;
+        }
+        for (_, number) in (0..members).zip(NUMBERS) {
+            *member_of(&mut step).expect("it was found above").get_mut() =
+                DeValue::parse(number).expect("it is a number").into_inner();
+            steps.push(step.clone());
+        }
+    }
+}
+
+fn member_of<'t, 'i>(step: &'t mut Value<'i>) -> Option<&'t mut Value<'i>> {
+    actions(as_table(step)?).find_map(|(_, action)| action.get_mut("member"))
+}
+
 fn of_step(step: &mut DeTable<'_>) -> Result<(Variables, Option<Span>), Diagnostic> {
-    let mut variables = Variables { at_spread: take_range(step, "at")?, ..Variables::default() };
+    let mut variables = Variables::default();
     let mut downtime = None;
     let names = step.remove("as");
     for (name, action) in actions(step) {
@@ -65,11 +85,6 @@ fn of_step(step: &mut DeTable<'_>) -> Result<(Variables, Option<Span>), Diagnost
         }
         if name == "join" {
             refuse_role(action, name, "member")?;
-        }
-        // The other fields of a user's fault mean what the user says.
-        for field in Field::VARIANTS.iter().filter(|it| **it == Field::For || name != "inject") {
-            let spread = take_range(action, field.into())?;
-            variables.spreads.extend((!spread.is_zero()).then_some((*field, spread)));
         }
         if ["crash", "kill", "stop"].contains(&name)
             && let Some(value) = action.remove("for")
@@ -97,7 +112,7 @@ fn of_step(step: &mut DeTable<'_>) -> Result<(Variables, Option<Span>), Diagnost
 }
 
 fn of_expectation(expect: &mut DeTable<'_>) -> Result<(Variables, bool), Diagnostic> {
-    let mut variables = Variables { at_spread: take_range(expect, "at")?, ..Variables::default() };
+    let mut variables = Variables::default();
     take_members(&mut variables, fields(expect, &["member"]))?;
     let Some(primary) = expect.get_mut("primary") else { return Ok((variables, false)) };
     let excluded = match primary.get_ref().as_table() {
@@ -138,28 +153,6 @@ fn refuse_role(table: &DeTable<'_>, name: &str, key: &str) -> Result<(), Diagnos
         "`{key}` in {name} applies from the start, when no member has a role; give a number"
     );
     Err(diagnostic(value.span(), message))
-}
-
-/// Replaces a range by its lower end, and returns its width.
-fn take_range(table: &mut DeTable<'_>, key: &str) -> Result<Duration, Diagnostic> {
-    let Some(value) = table.get_mut(key) else { return Ok(Duration::ZERO) };
-    let text = value.get_ref().as_str().unwrap_or_default();
-    let Some((from, to)) = text.split_once("..") else { return Ok(Duration::ZERO) };
-    let ends = span::parse(from.trim_end()).zip(span::parse(to.trim_start()));
-    let Some((from, to)) = ends.filter(|(from, to)| from <= to) else {
-        let message = format!(
-            "`{key}` is {text:?}, but a range has two durations, the lower first, such as \"10s..12s\""
-        );
-        return Err(diagnostic(value.span(), message));
-    };
-    if key == "ttl" && to > Ttl::MAX.as_duration() {
-        return Err(diagnostic(
-            value.span(),
-            format!("`ttl` is {text:?}, but must end at {} or below", Ttl::MAX),
-        ));
-    }
-    *value.get_mut() = DeValue::String(Span(from).to_string().into());
-    Ok(to - from)
 }
 
 /// Replaces roles and names by placeholders. Within one group, each further "follower" or "any" is another member.
@@ -213,12 +206,12 @@ pub(super) fn check_names(scenario: &Script, ending_line: usize) -> Result<(), (
     let check_use = |given: &BTreeMap<&String, &ScriptStep>, line, at, variables: &Variables| {
         for name in variables.members.iter().flat_map(Selector::names) {
             let message = match given.get(name) {
-                Some(step) if step.at + step.variables.at_spread <= at => continue,
+                Some(step) if step.at <= at => continue,
                 Some(step) => format!(
                     "{name:?} is used at {}, but line {} may name it as late as {}; use it later",
                     Span(at),
                     step.line,
-                    Span(step.at + step.variables.at_spread)
+                    Span(step.at)
                 ),
                 None => format!(
                     "there is no member {name:?}; use a number, \"leader\", \"primary\", \"follower\", \"any\", or a \
@@ -229,11 +222,12 @@ pub(super) fn check_names(scenario: &Script, ending_line: usize) -> Result<(), (
         }
         Ok(())
     };
+    let latest = scenario.highest().steps_by_position();
     let mut given = BTreeMap::new();
     for step in &scenario.steps {
         check_use(&given, step.line, step.at, &step.variables)?;
         for name in &step.variables.names {
-            if let Some(ScriptStep { line, .. }) = given.insert(name, step) {
+            if let Some(ScriptStep { line, .. }) = given.insert(name, latest[&step.position]) {
                 return Err((
                     step.line,
                     format!("line {line} gives the name {name:?} already; choose another"),
@@ -258,10 +252,6 @@ pub(super) fn insert(step: &ScriptStep, mut text: String) -> String {
     let mut edits = Vec::new();
     let mut document = DeTable::parse(&text).expect("an action is valid TOML").into_inner();
     for (name, action) in actions(&mut document) {
-        edits.extend(step.variables.spreads.iter().filter_map(|(field, spread)| {
-            let value = action.get(<&str>::from(field))?;
-            Some((value.span(), range(span::parse(value.get_ref().as_str()?)?, *spread)))
-        }));
         let Ok(()) = visit_members::<Infallible>(name, action, &mut |group| {
             let selector = |value: &Value<'_>| step.variables.selector(number_of(value)?);
             edits
@@ -275,12 +265,6 @@ pub(super) fn insert(step: &ScriptStep, mut text: String) -> String {
         text.replace_range(location, &value);
     }
     text
-}
-
-/// A duration or a range, as a TOML string.
-pub(super) fn range(from: Duration, spread: Duration) -> String {
-    let to = if spread.is_zero() { String::new() } else { format!("..{}", Span(from + spread)) };
-    format!("\"{}{to}\"", Span(from))
 }
 
 /// Visits the fields of an action that name members: as one group, and as one more for each fault of a trigger.
@@ -326,7 +310,7 @@ fn as_table<'t, 'i>(value: &'t mut Value<'i>) -> Option<&'t mut DeTable<'i>> {
 }
 
 /// The elements of an array, or else the value alone.
-fn elements<'t, 'i>(value: &'t mut Value<'i>) -> &'t mut [Value<'i>] {
+pub(super) fn elements<'t, 'i>(value: &'t mut Value<'i>) -> &'t mut [Value<'i>] {
     if !value.get_ref().is_array() {
         return std::slice::from_mut(value);
     }

@@ -2,18 +2,20 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use lessor::{LeaseId, MemberId, Request};
 
 use super::deployment::Settings;
 use super::operation::{Activity, Disruption, Operation, Workload};
+use super::ranges::Ranges;
 use super::recipe::Recipe;
 use super::variables::{Variables, placeholder_position};
 use super::{
-    AnswerKind, Clocks, Configs, DELAYS, Delays, Disks, Ending, ExpectId, Fault, FaultKind, Herd,
-    Injection, NetworkSettings, PartName, ScenarioError, ScriptExpect, Span, Upkeep, check, error,
-    read, write,
+    AnswerKind, Clocks, Configs, DELAYS, Delays, Disks, Ending, ExpectId, Fault, FaultKind,
+    Injection, NetworkSettings, PartName, ScenarioError, ScriptExpect, ScriptHerd, Span, Upkeep,
+    check, error, read, write,
 };
 
 /// Any scenario that a file can hold. Unlike a [`Scenario`](super::Scenario), it has no public fields, and so can also
@@ -23,7 +25,7 @@ use super::{
 /// use lessor_sim::{host::Testbed, record::report::Verdict, scenario::Script};
 ///
 /// let text = r#"
-///     schema = 7
+///     schema = 8
 ///     duration = "9s"
 ///     step = [{ at = "1s..2s", crash = { member = "leader", for = "1s" } }]
 /// "#;
@@ -60,10 +62,10 @@ pub struct Script {
     /// The selectors of the ending's `core`.
     pub(crate) core: Variables,
     pub(crate) steps: Vec<ScriptStep>,
-    pub(crate) herds: Vec<Herd>,
-    /// The width of each range in a herd's `ttl`, by the herd's first lease. The herd holds the lower end.
-    pub(crate) ttl_spreads: BTreeMap<LeaseId, Duration>,
+    pub(crate) herds: Vec<ScriptHerd>,
     pub(crate) expects: Vec<ScriptExpect>,
+    /// With ranges, the other fields hold their lower ends.
+    pub(crate) ranges: Option<Arc<Ranges>>,
 }
 
 /// The moment from which a scenario counts its times.
@@ -241,16 +243,38 @@ impl Script {
         self
     }
 
+    /// Moves every time but the duration.
+    pub(crate) fn postpone(&mut self, by: Duration) {
+        self.steps.iter_mut().for_each(|step| step.at += by);
+        self.ending.iter_mut().for_each(|ending| ending.at += by);
+        for herd in &mut self.herds {
+            herd.start += by;
+            herd.until = herd.until.map(|until| until + by);
+        }
+        for expect in &mut self.expects {
+            expect.at += by;
+            expect.to = expect.to.map(|to| to + by);
+        }
+    }
+
+    pub(crate) fn herd_of(&self, lease: LeaseId) -> Option<&ScriptHerd> {
+        self.herds.iter().find(|herd| herd.has(lease))
+    }
+
+    pub(super) fn steps_by_position(&self) -> BTreeMap<Option<usize>, &ScriptStep> {
+        self.steps.iter().map(|step| (step.position, step)).collect()
+    }
+
     /// Returns the scenario with another seed, as `replay --seed` runs it.
     #[must_use]
     pub fn with_seed(&self, seed: u64) -> Self {
         Self { seed, ..self.clone() }
     }
 
-    /// Serialises the scenario as TOML, omitting default settings.
+    /// Serialises the scenario as TOML, omitting default settings. One with ranges keeps the keys of its file.
     #[must_use]
     pub fn to_toml(&self) -> String {
-        write::to_toml(self)
+        self.ranges.as_ref().map_or_else(|| write::to_toml(self), |ranges| ranges.to_toml(self))
     }
 }
 

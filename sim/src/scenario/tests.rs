@@ -106,14 +106,14 @@ fn every_feature_round_trips() {
 
 #[test]
 fn write_omits_defaults() {
-    let text = "# Told\n#\n# in lines.\nschema = 7\nduration = \"1.5s\"\n\n\
+    let text = "# Told\n#\n# in lines.\nschema = 8\nduration = \"1.5s\"\n\n\
         [deployment]\ncustom_storage = true\n\n\
         [[step]]\nat = \"250ms\"\ngrant = { lease = 7, ttl = \"2h\" }\n\n\
         [[step]]\nat = \"1s\"\ncrash = { member = 1 }\n\n\
         [[expect]]\nat = \"1s\"\nprimary = \"none\"\n";
     assert_eq!(scenario(text).to_toml(), text);
     let defaults = text
-        .replace("schema = 7\n", "schema = 7\nseed = 0\nmembers = 1\n")
+        .replace("schema = 8\n", "schema = 8\nseed = 0\nmembers = 1\n")
         .replace(
             "\n\n[[expect]]",
             "\n\n[log]\ncommit_delay = \"2ms\"\n[config]\nqueue = 4096\n[[expect]]",
@@ -402,10 +402,10 @@ fn invalid_expectations() {
 fn invalid_header() {
     let cases = [
         (
-            "schema = 8\nnew_field = 1",
-            "x.toml:1: the scenario has schema 8, but this version replays schemas 1 to 7; use the lessor-sim that it was written for",
+            "schema = 9\nnew_field = 1",
+            "x.toml:1: the scenario has schema 9, but this version replays schemas 1 to 8; use the lessor-sim that it was written for",
         ),
-        ("duration = \"1s\"", "x.toml:1: `schema` is missing; add it, for example schema = 7"),
+        ("duration = \"1s\"", "x.toml:1: `schema` is missing; add it, for example schema = 8"),
         ("schema = 1", "x.toml:1: `duration` is missing; add it, for example duration = \"60s\""),
         (
             "schema = 1\nmembers = 8\nduration = \"1s\"",
@@ -423,7 +423,7 @@ fn invalid_header() {
     for (text, expected) in cases {
         assert_eq!(refusal(text), expected);
     }
-    let other = Scenario::parse("x.toml", "schema = 8");
+    let other = Scenario::parse("x.toml", "schema = 9");
     assert!(matches!(other, Err(ScenarioError::OtherSchema { found: 8, line: 1, .. })));
     let wrong = Scenario::parse("x.toml", "schema = ");
     assert!(matches!(wrong, Err(ScenarioError::Invalid { line: 1, .. })));

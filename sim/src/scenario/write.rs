@@ -7,18 +7,20 @@ use std::time::Duration;
 use lessor::{Config, HostCommand, Item, LeaseOrder, MemberId, Request};
 use serde::Serialize;
 
-use super::notation::{self, range};
+use super::notation;
 use super::variables::Variables;
 use crate::model::text;
 
 use super::check::{DELAYS, default_offset};
 use super::span::Span;
 use super::{
-    AnswerKind, Clocks, Condition, Disks, Ending, Herd, Instruction, LockHolders, MemberClock,
-    NetworkSettings, Origin, PartName, SCHEMA, Script, ScriptExpect, ScriptStep,
+    AnswerKind, Clocks, Condition, Disks, Ending, Instruction, LockHolders, MemberClock,
+    NetworkSettings, Origin, PartName, Policy, SCHEMA, Script, ScriptExpect, ScriptHerd,
+    ScriptStep,
 };
 
-pub(super) fn to_toml(scenario: &Script) -> String {
+/// The comment at the top of the file.
+pub(super) fn story(scenario: &Script) -> String {
     let mut text = String::new();
     // `lines` would drop an empty last line.
     for line in scenario.story.split('\n').filter(|_| !scenario.story.is_empty()) {
@@ -27,13 +29,22 @@ pub(super) fn to_toml(scenario: &Script) -> String {
         text.push_str(&line.replace(|c: char| c.is_ascii_control() && c != '\t', "\u{fffd}"));
         text.push('\n');
     }
+    text
+}
+
+pub(super) fn deployment(scenario: &Script) -> toml::Table {
+    toml::Table::try_from(scenario.deployment.keys(scenario)).expect("it is a struct")
+}
+
+pub(super) fn to_toml(scenario: &Script) -> String {
+    let mut text = story(scenario);
     let head = Fields::default()
         .field("schema", SCHEMA)
         .field_unless("seed", scenario.seed, &0)
         .field_unless("may_miss", scenario.may_miss, &false)
         .field_unless("twins", scenario.twins, &false)
         .field_unless("commits_twice", scenario.commits_twice, &false)
-        .field_unless("forwards", scenario.forwards, &false)
+        .field_unless("forwards", scenario.forwards, &(scenario.host == PartName::DRIVER))
         .field_unless("members", scenario.members, &1)
         .span("duration", scenario.duration)
         .maybe(
@@ -43,8 +54,7 @@ pub(super) fn to_toml(scenario: &Script) -> String {
         .maybe("store", part(&scenario.store, &PartName::REDB))
         .maybe("host", part(&scenario.host, &PartName::DRIVER));
     text.push_str(&head.lines());
-    let deployment =
-        toml::Table::try_from(scenario.deployment.keys(scenario)).expect("it is a struct");
+    let deployment = deployment(scenario);
     let tables = [
         (
             "[deployment]",
@@ -76,8 +86,7 @@ pub(super) fn to_toml(scenario: &Script) -> String {
         table(&mut text, "[[step]]", &self::step(step));
     }
     for herd in &scenario.herds {
-        let spread = scenario.ttl_spreads.get(&herd.first_lease).copied().unwrap_or_default();
-        table(&mut text, "[[herd]]", &self::herd(herd, spread));
+        table(&mut text, "[[herd]]", &self::herd(herd));
     }
     for expect in &scenario.expects {
         table(&mut text, "[[expect]]", &expectation(expect));
@@ -175,7 +184,7 @@ fn log(scenario: &Script) -> Fields {
 }
 
 fn step(step: &ScriptStep) -> Fields {
-    let mut fields = Fields::default().field("at", range(step.at, step.variables.at_spread));
+    let mut fields = Fields::default().span("at", step.at);
     fields.0.push(action(step));
     match &step.variables.names[..] {
         [] => fields,
@@ -261,12 +270,12 @@ fn fault(fault: &impl Serialize) -> String {
     field.expect("a fault is a table of one field").trim().to_owned()
 }
 
-fn herd(herd: &Herd, ttl_spread: Duration) -> Fields {
-    Fields::default()
+fn herd(herd: &ScriptHerd) -> Fields {
+    let fields = Fields::default()
         .field("name", quoted(&herd.name))
         .field("leases", herd.leases)
         .field("first_lease", herd.first_lease)
-        .field("ttl", range(herd.ttl.as_duration(), ttl_spread))
+        .span("ttl", herd.ttl.as_duration())
         .span("start", herd.start)
         .span_unless("over", herd.over, Duration::ZERO)
         .maybe("renew_every", herd.renew_every.map(self::span))
@@ -274,14 +283,21 @@ fn herd(herd: &Herd, ttl_spread: Duration) -> Fields {
         .field_unless("items", herd.items, &1)
         .maybe("timeout", herd.patience.map(self::span))
         .field_unless("keep_alive", herd.keep_alive, &false)
-        .maybe("drift_ppm", herd.drift_ppm)
+        .maybe("drift_ppm", herd.drift_ppm);
+    match herd.policy {
+        Policy::Plain => fields,
+        Policy::Writes => fields.field("writes", true),
+        Policy::Etcd { pings } => {
+            fields.field("client", quoted("etcd")).field_unless("pings", pings, &false)
+        }
+    }
 }
 
 pub(super) fn expectation(expect: &ScriptExpect) -> Fields {
     let member = expect.member.map(|it| member(it, &expect.variables));
     let is_of_primary = matches!(expect.condition, Condition::Primary | Condition::OtherPrimary);
     let times = match expect.to {
-        None => Fields::default().field("at", range(expect.at, expect.variables.at_spread)),
+        None => Fields::default().span("at", expect.at),
         Some(to) => Fields::default().span("from", expect.at).span("to", to),
     };
     let fields = times.maybe("member", member.as_ref().filter(|_| !is_of_primary));

@@ -234,7 +234,7 @@ impl Runner {
     }
 
     fn load(&self, file: &Path) -> Result<Script, String> {
-        let mut scenario = Script::from_file(file).map_err(|error| error.to_string())?;
+        let mut scenario = Script::from_file(file).map_err(|error| error.to_string())?.drawn();
         self.executor
             .testbed
             .validate_script(&scenario)

@@ -229,6 +229,7 @@ impl World {
 
     pub(super) fn process_exited(&mut self, member: MemberId) {
         self.machines.exit(member);
+        self.close_streams(member);
         let ended = self.faults.active_mut().process_ended(member);
         self.emit_faults_ended(&ended, OverBy::Process);
         let all_down = self.machines.ids().all(|member| self.is_dead(member));

@@ -51,6 +51,7 @@ mod report;
 mod requests;
 mod roles;
 mod store;
+mod streams;
 mod tap;
 #[cfg(test)]
 mod tests;
@@ -109,7 +110,7 @@ impl World {
             expectations: Expectations::default(),
             roles: Roles::new(scenario.seed),
             faults: Faults::default(),
-            herds: Herds::default(),
+            herds: Herds::new(scenario.seed),
             clients: Clients::default(),
             calls: Calls::default(),
             health: HealthMonitor::new(scenario),
@@ -151,9 +152,11 @@ impl World {
             }
         }
         let rate = scenario.clocks.lessees_ppm;
-        let lessees = scenario.herds.iter().flat_map(|herd| Lessee::herd(herd, rate));
-        for (at, lessee) in lessees {
-            self.agenda.plan(at, Due::HerdClient(self.herds.add(lessee)));
+        for herd in &scenario.herds {
+            for (at, lessee) in Lessee::herd(herd, rate) {
+                self.agenda
+                    .plan(at, Due::HerdClient(self.herds.add(lessee.with_policy(herd.policy))));
+            }
         }
         if scenario.runs_raft_host() {
             self.agenda.plan(Duration::ZERO, Due::Health);
@@ -242,6 +245,7 @@ impl World {
         self.network.reseed(seed);
         self.log.reseed(seed);
         self.roles.reseed(seed);
+        self.herds.reseed(seed);
         Some(1 + seed % 1_009)
     }
 

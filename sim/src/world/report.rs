@@ -112,7 +112,7 @@ impl World {
 
     /// The name of the client that uses a lease, unless several do.
     pub(super) fn client_of(&self, lease: LeaseId) -> Option<String> {
-        let herd = self.scenario.herds.iter().find(|herd| herd.has(lease));
+        let herd = self.scenario.herd_of(lease);
         herd.map(|herd| format!("{}/{lease}", herd.name)).or_else(|| self.steps.client_of(lease))
     }
 }

@@ -24,7 +24,7 @@ impl World {
         again: bool,
     ) {
         let any_member = matches!(caller, Caller::Step(_)) && !is_local(&request);
-        let in_turn = if any_member { self.round_robin() } else { None };
+        let in_turn = if any_member { self.round_robin(self.calls.last_id()) } else { None };
         let target = to.or(in_turn).or(self.leader_or_any());
         let call = self.calls.next_id();
         let origin = self.origin(caller);
@@ -64,7 +64,7 @@ impl World {
 
     /// Sends a step's request again.
     pub(super) fn retry_step(&mut self, step: usize) {
-        let to = self.resolve(self.steps.target(step));
+        let to = self.resolve(self.steps.target(step), self.calls.last_id());
         self.send_request(Caller::Step(step), to, self.steps.request(step), true);
     }
 
@@ -74,7 +74,18 @@ impl World {
             return;
         }
         let Some(request) = self.herds.client(number).ask(self.now()) else { return };
-        let member = self.resolve(self.herds.client(number).whom());
+        let client = self.herds.client(number);
+        if client.is_streaming() {
+            return self.run_stream(number, request);
+        }
+        let whom = client.whom();
+        let mut turn = self.calls.last_id();
+        if whom == Whom::Leader
+            && let Some(herd) = self.scenario.herd_of(client.lease())
+        {
+            turn = self.herds.next_turn(herd.first_lease, turn);
+        }
+        let member = self.resolve(whom, turn);
         if member.is_some() {
             return self.send_request(Caller::Herd(number), member, request, false);
         }
@@ -135,9 +146,11 @@ impl World {
                 (served && matches!(self.steps.target(step), Whom::After(_)), None)
             }
             Caller::Herd(number) => {
-                if let Ok(Response::Granted { ttl, .. } | Response::Renewed { ttl }) = answer {
+                if let Ok(Response::Granted { ttl, .. } | Response::Renewed { ttl }) = answer
+                    && let Some(start) = self.herds.client(number).guarantee_start(sent)
+                {
                     let until =
-                        self.herd_clock(number).read(sent).saturating_add(ttl.as_duration());
+                        self.herd_clock(number).read(start).saturating_add(ttl.as_duration());
                     self.herd_client_relies(number, Some(until));
                 }
                 let client = self.herds.client_mut(number);
@@ -236,26 +249,31 @@ impl World {
         self.faults.count_hit_at(kind, member);
     }
 
-    fn plan_herd_client(&mut self, number: usize, at: Option<Duration>) {
-        if let Some(at) = at {
-            self.agenda.plan(at, Due::HerdClient(number));
+    pub(super) fn plan_herd_client(&mut self, number: usize, at: Option<Duration>) {
+        let Some(at) = at else { return };
+        let timer = self.agenda.plan(at, Due::HerdClient(number));
+        // Only a stream has a timer while its requests are in flight.
+        if self.herds.client(number).is_streaming()
+            && let Some(earlier) = self.herds.stream_timers.insert(number, timer)
+        {
+            self.agenda.cancel(earlier);
         }
     }
 
     /// Picks the member for a request. A client notices at once that a member is down.
-    fn resolve(&self, whom: Whom) -> Option<MemberId> {
+    fn resolve(&self, whom: Whom, turn: u64) -> Option<MemberId> {
         let up = |member: &MemberId| self.machines.is_up(*member);
         match whom {
-            Whom::Leader => self.round_robin().or(self.leader_or_any()).filter(up),
+            Whom::Leader => self.round_robin(turn).or(self.leader_or_any()).filter(up),
             Whom::Member(member) => Some(member).filter(up).or(self.machines.next_up(member)),
             Whom::After(member) => self.machines.next_up(member),
         }
     }
 
     /// Picks each member in turn, if the members forward requests to the leader.
-    fn round_robin(&self) -> Option<MemberId> {
+    fn round_robin(&self, turn: u64) -> Option<MemberId> {
         let members = u64::from(self.scenario.members);
-        let last = MemberId(self.calls.last_id() % members + 1);
+        let last = MemberId(turn % members + 1);
         self.scenario.forwards.then(|| self.machines.next_up(last)).flatten()
     }
 

@@ -88,9 +88,9 @@ fn invalid_scenario_exits_2() {
 
 #[test]
 fn unsupported_schema_rejected() {
-    let (code, message) = refused("schema = 8\n");
+    let (code, message) = refused("schema = 9\n");
     assert_eq!(code, 125);
-    assert!(message.contains("schema 8, but this version replays schemas 1 to 7"), "{message}");
+    assert!(message.contains("schema 9, but this version replays schemas 1 to 8"), "{message}");
 }
 
 #[test]

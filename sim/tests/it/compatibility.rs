@@ -55,11 +55,17 @@ fn schemas_round_trip() {
     let two = include_str!("../fixtures/scenario-2.toml");
     let three = include_str!("../fixtures/scenario-3.toml");
     assert_same_scenario(&rewrite(two), two);
-    assert_eq!(rewrite(three), three.replace("schema = 3", "schema = 7"));
     let four = include_str!("../fixtures/scenario-4.toml");
-    assert_eq!(rewrite(four), four.replace("schema = 4", "schema = 7"));
     let five = include_str!("../fixtures/scenario-5.toml");
-    assert_eq!(rewrite(five), five.replace("schema = 5", "schema = 7"));
+    for (schema, text) in (3..).zip([three, four, five]) {
+        let current = text.replace(&format!("schema = {schema}"), "schema = 8");
+        // Each schema omits its own default.
+        assert_eq!(
+            rewrite(text).replace("forwards = false\n", ""),
+            current.replace("forwards = true\n", "")
+        );
+        assert_ne!(rewrite(text).contains("forwards"), text.contains("forwards"));
+    }
 }
 
 #[test]
@@ -289,7 +295,10 @@ fn assert_same_scenario(actual: &str, expected: &str) {
 /// Gives each `inject` step its own name. Removes and returns the settings of `deployment` or of a `tune` step.
 fn to_current_schema(scenario: &mut Value) -> Value {
     let mut tuning = scenario.as_object_mut().unwrap().remove("deployment").unwrap_or(json!({}));
-    scenario["schema"] = 7.into();
+    scenario["schema"] = 8.into();
+    if scenario.as_object_mut().unwrap().remove("forwards").is_none() {
+        scenario["forwards"] = false.into();
+    }
     scenario["step"].as_array_mut().unwrap().retain_mut(|step| {
         let Some(Value::Object(mut fields)) = step.as_object_mut().unwrap().remove("inject") else {
             return true;

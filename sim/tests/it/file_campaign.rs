@@ -111,9 +111,11 @@ fn shards_merge_to_the_whole() {
 
 #[test]
 fn stored_campaigns_merge() {
-    for stored in
-        [include_str!("../fixtures/campaign-3.json"), include_str!("../fixtures/campaign-4.json")]
-    {
+    for stored in [
+        include_str!("../fixtures/campaign-3.json"),
+        include_str!("../fixtures/campaign-4.json"),
+        include_str!("../fixtures/campaign-5.json"),
+    ] {
         let here = Directory::with(&[("stored.json", stored)]);
         here.sim("merge stored.json --json merged.json", 1);
         assert_eq!(here.json("merged.json"), here.json("stored.json"));

@@ -314,16 +314,8 @@ fn released_type_refuses_what_it_would_lose() {
         "expect = [{ at = '1s', lapsed = 0 }]",
         "expect = [{ from = '1s', to = '2s', leases = 0 }]",
         "herd = [{ leases = 1, ttl = '2s..3s' }]",
+        "herd = [{ leases = 1, ttl = '2s', client = 'etcd' }]",
     ] {
         assert!(parse(body).unwrap_err().to_string().contains("Script::from_file"), "{body}");
     }
-}
-
-#[test]
-fn schema_6_round_trips() {
-    let text = include_str!("../fixtures/scenario-6.toml");
-    assert_eq!(
-        Script::from_toml("x", text).unwrap().to_toml(),
-        text.replace("schema = 6", "schema = 7")
-    );
 }

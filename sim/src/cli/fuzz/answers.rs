@@ -1,12 +1,14 @@
 //! What a campaign says about the steps and expectations of a file, as text and as HTML.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use super::Failures;
 use super::page::escaped;
-use crate::campaign::answers::{Answer, Delays, Dependence, Samples, extremes};
+use crate::campaign::answers::{Answer, Delays, Part, Samples, extremes};
 use crate::campaign::files::{FileTally, StepCount};
 use crate::cli::output::count;
+use crate::record::fulfilment::Share;
 
 /// The lines for each step and expectation; without `all`, only for those that fell short in some seed. Saves one seed
 /// that misses each expectation.
@@ -16,7 +18,7 @@ pub(super) fn text(file: &FileTally, failures: &Failures<'_>, all: bool) -> Stri
     for answer in file.expectations.iter().filter(|it| all || fell_short(it)) {
         let _ = writeln!(lines, "  {}", result(file, answer));
         for (sentence, _) in details(file, answer, failures) {
-            let _ = writeln!(lines, "    {sentence}");
+            let _ = writeln!(lines, "    {}", sentence.replace('\n', "\n      "));
         }
     }
     lines
@@ -32,7 +34,8 @@ pub(super) fn html(title: &str, file: &FileTally, failures: &Failures<'_>) -> St
             escaped(&result(file, answer))
         );
         for (sentence, samples) in details(file, answer, failures) {
-            let _ = writeln!(page, "<p>{}</p>", escaped(&sentence));
+            let _ =
+                writeln!(page, "<p>{}</p>", escaped(&sentence).to_string().replace('\n', "<br>"));
             page.extend(samples.and_then(|samples| histogram(answer, samples)));
         }
         page += "</section>\n";
@@ -43,6 +46,10 @@ pub(super) fn html(title: &str, file: &FileTally, failures: &Failures<'_>) -> St
 fn steps(file: &FileTally, all: bool) -> String {
     let seeds = file.tally.seeds.len();
     let mut lines = String::from_iter(file.raised_ttl.iter().map(|it| format!("  note: {it}\n")));
+    let has_miss = file.expectations.iter().any(|it| !it.missed.is_empty());
+    if let Some(clients) = file.clients.as_ref().filter(|_| all || has_miss) {
+        let _ = writeln!(lines, "  clients: {clients}");
+    }
     for StepCount { line, text, effective } in
         file.steps.iter().filter(|it| all || it.effective < seeds)
     {
@@ -53,10 +60,9 @@ fn steps(file: &FileTally, all: bool) -> String {
 
 fn result(file: &FileTally, Answer { line, text, met, missed, caveats, .. }: &Answer) -> String {
     let seeds = file.tally.seeds.len();
-    let percent = missed.len() as f64 * 100.0 / seeds as f64;
     let mut result = match missed.len() {
         0 => format!("line {line}: {text} was met in {met} of {seeds}"),
-        missed => format!("line {line}: {text} was missed in {missed} of {seeds} ({percent:.1}%)"),
+        count => format!("line {line}: {text} was missed in {}", Share { count, of: seeds }),
     };
     if let unchecked @ 1.. = seeds.saturating_sub(met + missed.len()) {
         let _ = write!(result, ", and was not checked in {unchecked}");
@@ -94,18 +100,38 @@ fn details<'a>(
             None,
         ));
     }
-    for Dependence { range, missed_ms, met_ms } in &answer.depends_on {
-        let Some(range) = file.ranges.get(*range) else { continue };
-        let [missed, met] = [missed_ms, met_ms].map(|ends| ends.map(seconds).join(" to "));
-        details.push((
-            format!("{}: missed with {missed}, met with {met}", range.text),
-            Some(&range.ms_by_seed),
-        ));
+    let total = |shares: &BTreeMap<_, _>| shares.values().fold(Share::default(), Share::plus);
+    if answer.lapses.values().any(|shares| total(shares).count > 0) {
+        let groups = answer.lapses.iter().map(|(group, it)| format!("{} in {group}", total(it)));
+        details.push((format!("clients that lapsed: {}", Vec::from_iter(groups).join(", ")), None));
+    }
+    if !answer.missed.is_empty() {
+        details.extend(by_range(file, answer));
     }
     let missed = file.tally.seeds.iter().filter(|outcome| answer.missed.contains(&outcome.seed));
     if let Some(shortest) = missed.min_by_key(|outcome| outcome.events) {
         failures.save(shortest);
         details.push((format!("for example in {}", failures.argument(shortest)), None));
+    }
+    details
+}
+
+/// The misses in each part of each range. A range in `at` only varies the schedule, so it is left out.
+fn by_range<'a>(file: &'a FileTally, answer: &Answer) -> Vec<(String, Option<&'a Samples>)> {
+    let mut details = Vec::new();
+    for range in file.ranges.iter().filter(|it| it.key.as_deref() != Some("at")) {
+        let mut lines = format!("by {}:", range.text);
+        for Part { ends_ms, missed, lapsed } in answer.parts(range) {
+            let _ = write!(lines, "\n{}: missed in {missed}", ends_ms.map(seconds).join(" to "));
+            if lapsed.count > 0 {
+                let _ = write!(lines, "; clients that lapsed: {lapsed}");
+            }
+        }
+        details.push((lines, Some(&range.ms_by_seed)));
+    }
+    if !details.is_empty() && answer.met > 0 {
+        let advice = "a part's few seeds can hide a rare miss; to confirm a value, put it in place of its range, and run again";
+        details.push((advice.to_owned(), None));
     }
     details
 }

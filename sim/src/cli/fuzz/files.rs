@@ -90,8 +90,10 @@ fn note_assumptions(file: &str, script: &Script) {
             "note: {file}: on {log} the first election takes time; to wait for it, add times_from = \"first-primary\""
         ));
     }
-    let mut steps =
-        script.steps.iter().filter(|step| step.variables.members.is_empty() && script.members > 1);
+    // A step for all members, which is one for each, does not depend on their roles.
+    let groups = script.steps.chunk_by(|one, next| (one.at, one.line) == (next.at, next.line));
+    let steps = groups.filter(|group| group.len() < script.members.into()).flatten();
+    let mut steps = steps.filter(|step| step.variables.members.is_empty());
     if let Some(step) = steps.find(|step| !step.action.clone().members_mut().is_empty()) {
         print_error(&format!(
             "note: {file}:{}: on {log} any member may lead; if the role matters, write \"leader\" or \"follower\"",

@@ -11,8 +11,8 @@ use strum::VariantArray;
 use crate::generate::draw::Draw;
 use crate::generate::{step, to_leader};
 use crate::scenario::{
-    Configs, Crash, CrashWhen, Fault, FaultKind, Herd, Instruction, Loss, Script, ScriptStep,
-    Signed, Span, Then, Unsynced,
+    Configs, Crash, CrashWhen, Fault, FaultKind, Herd, Instruction, Loss, Script, ScriptHerd,
+    ScriptStep, Signed, Span, Then, Unsynced,
 };
 
 impl FaultKind {
@@ -477,7 +477,7 @@ pub(in crate::generate) fn refuse_deletions(
     // Leases that end during the first fault.
     let early = Duration::from_millis(500);
     let ttl = draw.span_ms(500, 4_000);
-    scenario.herds.push(Herd {
+    scenario.herds.push(ScriptHerd::from(Herd {
         name: OWNERS.to_owned(),
         leases: 1 + draw.weighted(&[(3, 0), (2, 5), (3, 40)]),
         first_lease: LeaseId::new(400_000).expect("it is not 0"),
@@ -490,7 +490,7 @@ pub(in crate::generate) fn refuse_deletions(
         patience: None,
         keep_alive: false,
         drift_ppm: None,
-    });
+    }));
     // Another lease gets a key that is still to be deleted.
     let heir = LeaseId::new(500_000).expect("it is not 0");
     let items = vec!["owners/400000/0".into()];

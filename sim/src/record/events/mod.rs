@@ -220,7 +220,7 @@ impl EventLog {
         Self {
             schema: SCHEMA,
             detail,
-            herds: scenario.herds.clone(),
+            herds: scenario.released_herds(),
             source: scenario.to_toml(),
             steps: scenario.steps.iter().map(|step| step.line).collect(),
             lines: String::new(),
@@ -432,7 +432,7 @@ impl EventLog {
             "duration": nanos(report.virtual_time),
             "members": (1..=scenario.members.into()).map(MemberId).map(member).collect::<Vec<_>>(),
             "config": scenario.config.all,
-            "herds": scenario.herds.iter().map(herd).collect::<Vec<_>>(),
+            "herds": self.herds.iter().map(herd).collect::<Vec<_>>(),
             "focus": {
                 "leases": focus.leases.iter().copied().map(Number::from).collect::<Vec<_>>(),
                 "members": focus.members,

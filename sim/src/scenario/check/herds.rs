@@ -8,7 +8,7 @@ use toml::Spanned;
 
 use super::surroundings::rate;
 use super::{Checker, Diagnostic, MAX_LEASES, diagnostic, grantable, lease, positive};
-use crate::scenario::{Herd, Instruction, ScriptStep, Span, file};
+use crate::scenario::{Herd, Instruction, Policy, ScriptHerd, ScriptStep, Span, file};
 
 /// A default `first_lease` is a multiple of this.
 const ALIGNMENT: i64 = 1_000;
@@ -18,7 +18,7 @@ impl Checker {
         &self,
         herds: Vec<Spanned<file::Herd>>,
         steps: &[ScriptStep],
-    ) -> Result<Vec<Herd>, Diagnostic> {
+    ) -> Result<Vec<ScriptHerd>, Diagnostic> {
         let mut stated = stated_ids(&herds, steps).into_iter().peekable();
         let mut next = ALIGNMENT;
         let mut allocate = |leases: u32| {
@@ -42,7 +42,9 @@ impl Checker {
                 .first_lease
                 .take()
                 .unwrap_or_else(|| Spanned::new(location, allocate(*herd.leases.get_ref())));
-            checked.push(self.herd(herd, name, &first_lease, &mut taken)?);
+            let policy = policy(&herd)?;
+            let base = self.herd(herd, name, &first_lease, &mut taken)?;
+            checked.push(ScriptHerd { base, policy });
         }
         Ok(checked)
     }
@@ -114,6 +116,35 @@ impl Checker {
             keep_alive,
             drift_ppm: herd.drift_ppm.map(|ppm| rate("drift_ppm", &ppm)).transpose()?,
         })
+    }
+}
+
+fn policy(herd: &file::Herd) -> Result<Policy, Diagnostic> {
+    let writes = herd.writes.as_ref().filter(|it| *it.get_ref());
+    if let Some(client) = &herd.client {
+        let others = [
+            ("renew_every", herd.renew_every.is_some()),
+            ("keep_alive", herd.keep_alive == Some(true)),
+            ("timeout", herd.patience.is_some()),
+            ("writes", writes.is_some()),
+        ];
+        if let Some((key, _)) = others.iter().find(|(_, is_set)| *is_set) {
+            let message =
+                format!("etcd's client renews by its own rules; remove `{key}` or `client`");
+            return Err(diagnostic(client.span(), message));
+        }
+        return Ok(Policy::Etcd { pings: herd.pings.as_ref().is_some_and(|it| *it.get_ref()) });
+    }
+    if let Some(pings) = &herd.pings {
+        return Err(diagnostic(pings.span(), "`pings` needs client = \"etcd\"; add that"));
+    }
+    match writes {
+        None => Ok(Policy::Plain),
+        Some(_) if herd.renew_every.is_some() && herd.items != Some(0) => Ok(Policy::Writes),
+        Some(writes) => {
+            let message = "`writes` needs `renew_every`, and at least one of `items` to write";
+            Err(diagnostic(writes.span(), message))
+        }
     }
 }
 

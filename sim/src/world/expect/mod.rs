@@ -102,6 +102,11 @@ impl World {
     /// Ends the instant or the period in which a condition on state must hold.
     pub(super) fn end_expectation(&mut self, number: usize) {
         self.watch_expectations();
+        let expect = &self.expectations[number].expect;
+        if let Condition::Lapsed(_) = expect.condition {
+            let shares = self.lapsed_shares();
+            self.observers.fulfilment_mut().lapses.insert(expect.id(), shares);
+        }
         if self.expectations[number].stage != Stage::Due {
             return;
         }

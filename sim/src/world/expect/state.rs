@@ -1,12 +1,13 @@
 //! Reads the state that a condition is about.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use lessor::{Instant, LeaseId, MemberId};
 
 use crate::model::State;
-use crate::record::fulfilment::Actual;
+use crate::record::fulfilment::{Actual, Share};
 use crate::scenario::{Condition, LockHolders, RAFT_ELECTION_TIMEOUT};
 use crate::world::World;
 use crate::world::parts::expectations::Availability;
@@ -121,6 +122,19 @@ impl World {
         self.expectations.guarantees.as_ref().expect("an expectation asks for lapses")
     }
 
+    /// The lapsed clients of each herd, and of each other client's name.
+    pub(super) fn lapsed_shares(&self) -> BTreeMap<String, Share> {
+        let mut shares = BTreeMap::<_, Share>::new();
+        for (client, lease, has_lapsed) in self.guarantees().clients() {
+            let group = match client {
+                Renewer::Herd(_) => self.scenario.herd_of(lease).map_or("", |herd| &herd.name),
+                Renewer::Client(client) => self.clients.name(client),
+            };
+            shares.entry(group.escape_debug().to_string()).or_default().record(has_lapsed);
+        }
+        shares
+    }
+
     /// Records until when, on its own clock, a client may rely on a lease; `None` if it stops renewing.
     pub(crate) fn client_relies(&mut self, client: usize, lease: LeaseId, until: Option<Instant>) {
         let Some(guarantees) = &mut self.expectations.guarantees else { return };
@@ -129,7 +143,7 @@ impl World {
         guarantees.set(Renewer::Client(client), lease, until.map(|it| now + clock.until(now, it)));
     }
 
-    /// The same for a herd's client, which has no deadline while its guard keeps one.
+    /// The same for a herd's client, which has no deadline while its guard or its stream keeps one.
     pub(in crate::world) fn herd_client_relies(&mut self, number: usize, until: Option<Instant>) {
         let Some(guarantees) = &mut self.expectations.guarantees else { return };
         let now = self.run.now();

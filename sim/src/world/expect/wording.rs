@@ -46,8 +46,16 @@ impl World {
                     Renewer::Client(client) => self.clients.name(client).to_owned(),
                 };
                 let lapsed = clients(self.guarantees().lapsed_clients());
+                let is_stuck = !self.scenario.forwards
+                    && self.scenario.members > 1
+                    && self.scenario.herd_of(lease).is_some_and(|herd| herd.keep_alive);
+                let hint = if is_stuck {
+                    "; its guard stays at one member, which serves it as a follower only with `forwards = true`"
+                } else {
+                    ""
+                };
                 format!(
-                    "the guarantee of {lapsed} has run out, first that of {name} at {}",
+                    "the guarantee of {lapsed} has run out, first that of {name} at {}{hint}",
                     text::moment(at)
                 )
             }

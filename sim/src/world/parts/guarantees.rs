@@ -11,7 +11,8 @@ pub(crate) struct Guarantees {
     by_end: BTreeSet<Lapse>,
     /// The first lapse of each client.
     lapses: BTreeMap<Renewer, Lapse>,
-    was_given: bool,
+    /// The clients that have had a guarantee, each with its latest lease.
+    clients: BTreeMap<Renewer, LeaseId>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -32,7 +33,7 @@ pub(crate) struct Lapse {
 impl Guarantees {
     /// Replaces a client's guarantee for a lease. One without an `end` cannot lapse.
     pub(crate) fn set(&mut self, client: Renewer, lease: LeaseId, end: Option<Duration>) {
-        self.was_given = true;
+        self.clients.insert(client, lease);
         if let Some(at) = self.ends.remove(&(client, lease)) {
             self.by_end.remove(&Lapse { at, client, lease });
         }
@@ -58,7 +59,14 @@ impl Guarantees {
 
     /// Whether any client has had a guarantee.
     pub(crate) fn was_given(&self) -> bool {
-        self.was_given
+        !self.clients.is_empty()
+    }
+
+    /// Each client that has had a guarantee, its lease, and whether it has lapsed.
+    pub(crate) fn clients(&self) -> impl Iterator<Item = (Renewer, LeaseId, bool)> {
+        self.clients
+            .iter()
+            .map(|(client, lease)| (*client, *lease, self.lapses.contains_key(client)))
     }
 
     pub(crate) fn lapsed_clients(&self) -> usize {

@@ -1,25 +1,67 @@
-//! The clients of herds, and their keep-alive guards.
+//! The clients of herds, and their keep-alive guards and streams.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use lessor::MemberId;
 use lessor::driver::CallError;
+use lessor::{LeaseId, MemberId};
+use rand_chacha::ChaCha8Rng;
 
+use super::agenda::Slot;
+use super::random::Stream;
+use crate::env::etcd_client::{Output, Reach, Servers};
 use crate::env::lessee::{Lessee, Next};
 
-#[derive(Default)]
 pub(crate) struct Herds {
     clients: Vec<Lessee>,
     /// For each client with a guard, the call that created it and its member.
     guards: BTreeMap<usize, (u64, MemberId)>,
+    /// The timer of each client that renews on a stream.
+    pub(crate) stream_timers: BTreeMap<usize, Slot>,
+    /// Since when each member has run without a leader, as far as such clients have looked.
+    pub(crate) leaderless_since: BTreeMap<MemberId, Duration>,
+    /// The turn of each herd's next client, by the herd's first lease.
+    turns: BTreeMap<LeaseId, u64>,
+    random: ChaCha8Rng,
 }
 
 impl Herds {
+    pub(crate) fn new(seed: u64) -> Self {
+        Self {
+            clients: Vec::new(),
+            guards: BTreeMap::new(),
+            stream_timers: BTreeMap::new(),
+            leaderless_since: BTreeMap::new(),
+            turns: BTreeMap::new(),
+            random: Stream::Herds.of(seed),
+        }
+    }
+
+    pub(crate) fn reseed(&mut self, seed: u64) {
+        self.random = Stream::Herds.of(seed);
+    }
+
     /// Returns the client's number.
     pub(crate) fn add(&mut self, client: Lessee) -> usize {
         self.clients.push(client);
         self.clients.len() - 1
+    }
+
+    /// Counts up from `first` for the clients of one herd, so that they spread over the members whatever they send.
+    pub(crate) fn next_turn(&mut self, herd: LeaseId, first: u64) -> u64 {
+        *self.turns.entry(herd).and_modify(|turn| *turn += 1).or_insert(first)
+    }
+
+    /// Runs a client that renews on a stream. Returns its output and its next timeout.
+    pub(crate) fn poll_stream(
+        &mut self,
+        now: Duration,
+        number: usize,
+        servers: Servers,
+        reach: &dyn Fn(MemberId) -> Reach,
+    ) -> (Option<Output>, Duration) {
+        let etcd = self.clients[number].start_etcd(now, servers).expect("it is streaming");
+        (etcd.poll(now, reach, &mut self.random), etcd.poll_timeout(now))
     }
 
     pub(crate) fn client(&self, number: usize) -> &Lessee {

@@ -40,7 +40,7 @@ impl Observers {
         Self {
             oracle,
             coverage: Coverage::new(&scenario.config),
-            recorder: Recorder::new(&scenario.herds),
+            recorder: Recorder::new(&scenario.released_herds()),
             events: None,
             progress: 0,
             acknowledged: 0,

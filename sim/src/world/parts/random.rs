@@ -13,6 +13,7 @@ pub(super) enum Stream {
     Logs = 5,
     Stores = 6,
     Roles = 9,
+    Herds = 10,
 }
 
 impl Stream {

@@ -105,26 +105,32 @@ fn failover_time_agrees_with_the_events() {
 
 /// A lease outlives a check at 6 s exactly if its TTL does, whenever an unrelated pause begins.
 #[test]
-fn only_the_deciding_range_is_named() {
+fn misses_are_counted_by_part_of_a_range() {
     let text = file(
         "store = 'journal'\nherd = [{ name = '<b>', leases = 1, ttl = '1s..10s' }]\n\
          step = [{ at = '1s..5s', pause = { member = 2, for = '1s' } }]\nexpect = [{ at = '6s', leases = 1 }]",
     );
     let here = Directory::with(&[("a.toml", &text)]);
     let printed = here.sim("fuzz a.toml --seeds 30 --json all.json --html all.html", 1);
-    assert!(
-        printed.contains("`ttl` of <b>: missed with") && !printed.contains("`at` of"),
-        "{printed}"
-    );
+    assert!(printed.contains("by `ttl` of <b>:") && !printed.contains("`at` of"), "{printed}");
     assert!(printed.contains("note: a TTL of 1s is raised to 2s"), "{printed}");
     assert!(!fuzz(&edited(&text, "1s..10s", "7s..10s"), 1, 0).contains("raised"));
     let whole = &here.json("all.json")["files"][0];
-    let ttls = &whole["expectations"][0]["depends_on"][0];
+    let ttls = &whole["expectations"][0]["depends_on"][1];
     let millis = |it: &Value| it.as_u64().unwrap();
     assert!(
         millis(&ttls["missed_ms"][1]) <= 6_000 && 5_980 <= millis(&ttls["met_ms"][0]),
         "{ttls}"
     );
+    let drawn = whole["ranges"][1]["ms_by_seed"].as_object().unwrap();
+    let low = drawn.values().filter(|it| millis(it) < 2_800).count();
+    let high = drawn.values().filter(|it| millis(it) >= 8_200).count();
+    assert!(
+        printed.contains(&format!("1s to 2.8s: missed in {low} of {low} (100.0%)\n")),
+        "{printed}"
+    );
+    assert!(printed.contains(&format!("8.2s to 10s: missed in 0 of {high}\n")), "{printed}");
+    assert!(printed.contains("to confirm a value"), "{printed}");
     let page = here.read("all.html");
     assert!(
         page.find("<rect class=\"missed\"").unwrap() < page.find("<details>").unwrap()

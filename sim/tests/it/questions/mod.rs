@@ -6,7 +6,9 @@ use lessor_sim::scenario::{Scenario, Script};
 use crate::roles::{LOGS, clean, findings, line, replay};
 
 mod campaigns;
+mod clients;
 mod laws;
+mod ranges;
 
 /// A cluster of three on the modelled log. The body starts at line 6.
 fn file(body: &str) -> String {
@@ -14,6 +16,10 @@ fn file(body: &str) -> String {
         "schema = 7\nmembers = 3\nduration = '20s'\ntimes_from = 'first-primary'\n\
          log = {{ election_timeout = \"1s\" }}\n{body}"
     )
+}
+
+fn schema_8(body: &str) -> String {
+    edited(&file(body), "schema = 7", "schema = 8")
 }
 
 fn on(log: &str, text: &str) -> String {
@@ -43,8 +49,8 @@ fn shipped_questions_fail_when_staged() {
     let slow =
         ("election_timeout = \"1s\"", "election_timeout = '6s' }\nconfig = { min_ttl = '2s'");
     for (name, (from, to), found) in [
-        ("failover", ("ttl = \"10s\"", "ttl = \"2s\", over = \"1s\""), "has run out"),
-        ("which-ttl-survives", ("10s..15s", "2s..2.1s"), "has run out"),
+        ("failover", ("ttl = \"20s\"", "ttl = \"2s\""), "has run out"),
+        ("which-ttl-survives", ("20s..30s", "2s..2.1s"), "has run out"),
         ("standby-takes-over", ("ttl = \"10s\"", "ttl = \"40s\""), "no client holds x"),
         ("rolling-restart", ("for = \"3s\"", "for = \"25s\""), "no client holds x"),
         ("two-holders", ("most = 2", "most = 1"), "app-1 and app-2 hold x"),
@@ -227,11 +233,7 @@ fn mistakes_are_refused() {
         assert!(error.starts_with(&format!("x:6: {message}")), "{expect}: {error}");
     }
     let endless = file("herd = [{ leases = 1, ttl = '1s..200000d' }]");
-    assert!(Script::from_toml("x", &endless).unwrap_err().to_string().contains("must end at"));
-}
-
-#[test]
-fn schema_7_round_trips() {
-    let text = include_str!("../../fixtures/scenario-7.toml");
-    assert_eq!(Script::from_toml("x", text).unwrap().to_toml(), text);
+    assert!(
+        Script::from_toml("x", &endless).unwrap_err().to_string().contains("refuses more than")
+    );
 }

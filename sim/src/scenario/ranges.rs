@@ -1,0 +1,202 @@
+//! Durations that the seed draws. A script with ranges holds their lower ends, and keeps its text. A seed puts its
+//! values into that text's document, and parses it again, so that whatever follows from a duration follows the draw.
+
+use std::path::Path;
+use std::time::Duration;
+
+use rand_chacha::ChaCha8Rng;
+use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
+use toml::de::{DeTable, DeValue};
+
+use super::check::{self, Diagnostic, diagnostic};
+use super::notation::{Value, elements};
+use super::{Script, ScriptExpect, ScriptStep, Signed, Span, span, write};
+
+/// The ranges of a file. Equality ignores its layout.
+#[derive(Debug)]
+pub(crate) struct Ranges {
+    pub(super) text: String,
+    /// In the order in which a seed draws them.
+    pub(super) all: Vec<Range>,
+    /// The scenario with the upper end of each range.
+    pub(super) highest: Script,
+}
+
+#[derive(Debug)]
+pub(crate) struct Range {
+    pub(crate) key: String,
+    /// Names the range, as in "`ttl` of herd-1".
+    pub(crate) label: String,
+    pub(crate) least: Duration,
+    pub(crate) most: Duration,
+}
+
+/// The keys that hold a user's text, in which two dots mean nothing.
+const TEXT_KEYS: [&str; 9] =
+    ["after", "call", "client", "holder", "item", "lessee", "lock", "name", "payload"];
+
+impl Script {
+    pub(crate) fn ranges(&self) -> &[Range] {
+        self.ranges.as_ref().map_or(&[], |ranges| &ranges.all)
+    }
+
+    /// The scenario with the upper end of each range.
+    pub(crate) fn highest(&self) -> &Self {
+        self.ranges.as_ref().map_or(self, |ranges| &ranges.highest)
+    }
+
+    /// What a seed draws from each range.
+    pub(crate) fn draws(&self, seed: u64) -> impl Iterator<Item = Duration> {
+        let mut random = ChaCha8Rng::seed_from_u64(seed);
+        random.set_stream(8);
+        self.ranges().iter().map(move |Range { least, most, .. }| {
+            let millis = u128::from(random.next_u64()) % ((*most - *least).as_millis() + 1);
+            *least + Duration::from_millis(millis.try_into().expect("it is a remainder of a u64"))
+        })
+    }
+
+    /// The scenario with the values that its seed draws. Both give the same run. Call it before changing anything
+    /// but the name, the seed or the log, because the rest comes from the text.
+    pub(crate) fn drawn(&self) -> Self {
+        let Some(ranges) = &self.ranges else { return self.clone() };
+        let mut draws = self.draws(self.seed);
+        let mut draw = |_: &Range| draws.next().expect("the text has the same ranges");
+        let parsed = check::parse_with(Path::new(""), &ranges.text, &mut draw);
+        let parsed = parsed.expect("the extreme draws were valid").script;
+        let mut drawn = parsed.moved_to(&self.log_name).expect("the extreme draws could move");
+        // Steps that draw the same time keep the order of their lower ends, in which their names were checked.
+        let lowest = self.steps_by_position();
+        drawn.steps.sort_by_key(|step| (step.at, lowest[&step.position].at));
+        Self { name: self.name.clone(), seed: self.seed, ..drawn }
+    }
+
+    /// Returns a function that writes a step's action with its ranges.
+    pub(crate) fn step_writer(&self) -> impl Fn(&ScriptStep) -> String {
+        let highest = self.highest().steps_by_position();
+        move |step| join(&step.action_in_words(), &highest[&step.position].action_in_words())
+    }
+
+    /// Writes an expectation's fields with their ranges.
+    pub(crate) fn write_expectation(&self, expect: &ScriptExpect) -> String {
+        join(&expect.in_words(), &self.highest().expects[expect.position].in_words())
+    }
+}
+
+impl Ranges {
+    /// The file's text, with the script's seed.
+    pub(super) fn to_toml(&self, script: &Script) -> String {
+        if script.seed == self.highest.seed {
+            return self.text.clone();
+        }
+        // A `Table` cannot hold every seed.
+        let mut document = DeTable::parse(&self.text).expect("it was parsed before");
+        document.get_mut().remove("seed");
+        let mut table: toml::Table =
+            serde::Deserialize::deserialize(toml::Deserializer::from(document))
+                .expect("it is a table");
+        // The file's own seed has decided these settings.
+        table.insert("deployment".to_owned(), write::deployment(script).into());
+        format!("{}seed = {}\n{table}", write::story(script), script.seed)
+    }
+}
+
+impl PartialEq for Ranges {
+    fn eq(&self, other: &Self) -> bool {
+        self.highest.with_seed(0) == other.highest.with_seed(0)
+    }
+}
+
+/// Joins the texts of the lowest and the highest draw, which differ only in quoted durations.
+fn join(lowest: &str, highest: &str) -> String {
+    let parts = lowest.split('"').zip(highest.split('"')).map(|(least, most)| match least {
+        _ if least == most => least.to_owned(),
+        _ if least.starts_with('-') => format!("{most}..{least}"),
+        _ => format!("{least}..{most}"),
+    });
+    Vec::from_iter(parts).join("\"")
+}
+
+/// Replaces each range of a document by the value that `choose` gives, and returns the ranges. `line` converts an
+/// offset in the text.
+pub(super) fn substitute(
+    document: &mut DeTable<'_>,
+    line: &dyn Fn(usize) -> usize,
+    choose: &mut dyn FnMut(&Range) -> Duration,
+) -> Result<Vec<Range>, Diagnostic> {
+    let mut found = Vec::new();
+    for (section, tables) in document.iter_mut() {
+        let section: &str = section.get_ref();
+        for (number, table) in (1..).zip(elements(tables)) {
+            let text = |key| table.get_ref().get(key)?.get_ref().as_str();
+            let line = line(table.span().start);
+            // The order of the draws decides the runs of stored files, so it must not change.
+            let (order, place) = match section {
+                "step" => {
+                    let at = text("at").and_then(|at| span::parse(at.split("..").next()?.trim()));
+                    let keys = table.get_ref().as_table().into_iter().flatten();
+                    let action = keys.filter(|(_, it)| it.get_ref().is_table()).last();
+                    let action = action.map_or(section, |(name, _)| name.get_ref());
+                    ((0, at), format!("{action} in line {line}"))
+                }
+                "expect" => ((1, None), format!("expect in line {line}")),
+                "herd" => {
+                    let name = text("name").map(|name| name.escape_debug().to_string());
+                    ((2, None), name.unwrap_or_else(|| format!("herd-{number}")))
+                }
+                "duration" => ((3, None), "the scenario".to_owned()),
+                _ => ((3, None), format!("{section} in line {line}")),
+            };
+            visit(section, table, &mut |key, value| {
+                found.push(((order, section, number, key), place.clone(), value));
+            });
+        }
+    }
+    found.sort_by_key(|(order, ..)| *order);
+    let mut ranges = Vec::new();
+    for ((.., key), place, value) in found {
+        let text = value.get_ref().as_str().unwrap_or_default();
+        let Some((least, most, back)) = ends(text) else {
+            let message = format!(
+                "`{key}` is {text:?}, but a range has two durations of the same sign, the lower first, such as \
+                 \"10s..12s\""
+            );
+            return Err(diagnostic(value.span(), message));
+        };
+        let label = format!("`{key}` of {place}{}", if back { ", backwards" } else { "" });
+        let range = Range { key: key.to_owned(), label, least, most };
+        let span = Span(if least < most { choose(&range) } else { least });
+        *value.get_mut() = DeValue::String(Signed { span, back }.to_string().into());
+        ranges.extend((least < most).then_some(range));
+    }
+    Ok(ranges)
+}
+
+/// Calls `found` with each string at or below `value` that is meant as a range, and with its key.
+fn visit<'t, 'i>(
+    key: &'t str,
+    value: &'t mut Value<'i>,
+    found: &mut dyn FnMut(&'t str, &'t mut Value<'i>),
+) {
+    if value.get_ref().as_str().is_some_and(|it| it.contains("..") && !TEXT_KEYS.contains(&key)) {
+        return found(key, value);
+    }
+    for element in elements(value) {
+        let DeValue::Table(table) = element.get_mut() else { continue };
+        for (field, value) in table.iter_mut() {
+            // The other fields of a user's fault mean what the user says.
+            if key != "inject" || field.get_ref() == "for" {
+                visit(field.get_ref(), value, found);
+            }
+        }
+    }
+}
+
+/// The least and the greatest magnitude in a range, and whether it is negative.
+fn ends(text: &str) -> Option<(Duration, Duration, bool)> {
+    let (from, to) = text.split_once("..")?;
+    let negative = to.trim_start().strip_prefix('-').zip(from.trim_end().strip_prefix('-'));
+    let (least, most) = negative.unwrap_or((from.trim_end(), to.trim_start()));
+    let least = span::parse(least)?;
+    let most = span::parse(most)?;
+    (least <= most).then_some((least, most, negative.is_some()))
+}

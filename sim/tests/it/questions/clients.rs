@@ -1,0 +1,110 @@
+//! Whether a session survives depends on its client.
+
+use lessor_sim::scenario::Script;
+
+use super::{LOGS, assert_missed, clean, edited, file, on, schema_8, shipped};
+use crate::file_campaign::Directory;
+
+/// The expected losses are those of real clusters, in docs/reference/measurements.md.
+#[test]
+fn etcd_client_loses_what_a_real_one_does() {
+    for (fault, losers) in [
+        ("kill = { member = 'leader', for = '10s' }", [false, false, false]),
+        ("pause = { member = 'leader', for = '3s' }", [false, false, false]),
+        ("isolate = { member = 'leader', for = '20s' }", [false, false, false]),
+        ("crash = { member = 'leader', for = '10s' }", [true, false, false]),
+        ("pause = { member = 'follower', for = '1m' }", [true, true, false]),
+    ] {
+        let text = schema_8(&format!(
+            "herd = [{{ leases = 12, ttl = '10s', client = 'etcd' }}, {{ leases = 12, ttl = '20s', client = 'etcd' }},\n\
+             {{ leases = 12, ttl = '20s', client = 'etcd', pings = true }}]\n\
+             step = [{{ at = '2s', {fault} }}]\nexpect = [{{ from = '0s', to = '25s', lapsed = 0 }}]"
+        ));
+        let here = Directory::with(&[("a.toml", &edited(&text, "n = '20s'", "n = '25s'"))]);
+        for log in LOGS {
+            let printed = here.sim(
+                &format!("fuzz a.toml --start 1 --seeds 1 --log {log} --json a.json"),
+                losers[0].into(),
+            );
+            assert!(printed.contains("herd-3 is etcd's Go client with pings"), "{printed}");
+            assert_eq!(printed.contains("0 of 12 in herd-3"), losers[0], "{printed}");
+            let lapses = &here.json("a.json")["files"][0]["expectations"][0]["lapses"];
+            for (herd, loses) in ["herd-1", "herd-2", "herd-3"].into_iter().zip(losers) {
+                let lost = lapses[herd]["1"]["count"].as_u64().unwrap();
+                assert!(lost < 12 && (lost > 0) == loses, "{herd}: {printed}");
+            }
+        }
+    }
+}
+
+#[test]
+fn etcd_client_follows_redirects_and_gives_up_for_good() {
+    let text = schema_8(
+        "forwards = false\nherd = [{ leases = 6, ttl = '6s', client = 'etcd' }]\n\
+         step = [{ at = '2s', kill = { member = 'leader', for = '7s' } }]\n\
+         expect = [{ at = '20s', lapsed = 0 }, { at = '20s', leases = 6 }]",
+    );
+    clean(&text, 0);
+    assert_missed(&edited(&text, "'leader'", "'all'"), "there are 0 leases");
+}
+
+#[test]
+fn shipped_sessions_survive_each_fault() {
+    for name in ["failover", "which-ttl-survives"] {
+        for fault in ["kill =", "pause =", "isolate =", "stop ="] {
+            for log in LOGS {
+                clean(&on(log, &edited(&shipped(name), "crash =", fault)), 0);
+            }
+        }
+    }
+}
+
+#[test]
+fn only_a_writer_lapses_on_slow_disks() {
+    let text = schema_8(
+        "herd = [{ leases = 1, ttl = '10s', renew_every = '2s', writes = true }]\n\
+         step = [{ at = '3s', slow-disk = { member = 'all', by = '8s' } }]\nexpect = [{ at = '20s', lapsed = 0 }]",
+    );
+    for log in LOGS {
+        assert_missed(&on(log, &text), "has run out");
+        clean(&on(log, &edited(&text, "'8s'", "'80ms'")), 0);
+        clean(&on(log, &edited(&text, "true", "false")), 0);
+    }
+}
+
+#[test]
+fn only_schema_8_forwards_by_default() {
+    let body = "herd = [{ leases = 3, ttl = '12s', keep_alive = true }]\n\
+        step = [{ at = '2s', pause = { member = 'leader', for = '3s' } }]\nexpect = [{ at = '20s', lapsed = 0 }]";
+    for log in LOGS {
+        clean(&on(log, &schema_8(body)), 0);
+        assert_missed(&on(log, &file(body)), "`forwards = true`");
+    }
+}
+
+#[test]
+fn guards_spread_over_the_members() {
+    for over in ["0s", "2s"] {
+        let body = format!(
+            "herd = [{{ leases = 9, ttl = '9s', keep_alive = true, over = '{over}' }}]\n\
+             step = [{{ at = '5s', pause = {{ member = 'follower', for = '1m' }} }}]\nexpect = [{{ at = '20s', lapsed = 3 }}]"
+        );
+        clean(&schema_8(&body), 0);
+    }
+}
+
+#[test]
+fn conflicting_settings_are_refused() {
+    for (keys, message) in [
+        ("client = 'zk'", "allowed: etcd"),
+        ("client = 'etcd', keep_alive = true", "remove `keep_alive`"),
+        ("client = 'etcd', renew_every = '1s'", "remove `renew_every`"),
+        ("pings = true", "`pings` needs"),
+        ("writes = true", "`writes` needs"),
+        ("writes = true, renew_every = '1s', items = 0", "`writes` needs"),
+    ] {
+        let text = schema_8(&format!("herd = [{{ leases = 1, ttl = '9s', {keys} }}]"));
+        let error = Script::from_toml("x", &text).unwrap_err().to_string();
+        assert!(error.starts_with("x:6: ") && error.contains(message), "{error}");
+    }
+}
