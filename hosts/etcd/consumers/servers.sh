@@ -5,6 +5,8 @@
 declare -A pids=() programs_of=() clusters=()
 # A step may set these for its servers, and for curl.
 scheme=http flags=() curl=(curl)
+# A step may name a function that executes its servers: LAUNCHER MEMBER COMMAND…
+launcher=''
 
 url() {
     echo "$scheme://127.0.0.1:247${1}0"
@@ -29,7 +31,8 @@ start_cluster() {
 # start_member MEMBER [FLAG…]
 start_member() {
     local peer=$scheme://127.0.0.1:247${1}1
-    background "$1" "${programs_of[$1]}" --name "$1" --data-dir "$work/data-$1" --initial-cluster "${clusters[$1]}" \
+    background "$1" ${launcher:+"$launcher" "$1"} "${programs_of[$1]}" \
+        --name "$1" --data-dir "$work/data-$1" --initial-cluster "${clusters[$1]}" \
         --listen-client-urls "$(url "$1")" --advertise-client-urls "$(url "$1")" \
         --listen-peer-urls "$peer" --initial-advertise-peer-urls "$peer" "${flags[@]}" "${@:2}"
 }

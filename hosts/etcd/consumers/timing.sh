@@ -15,6 +15,7 @@ step_timing() {
             echo "$question on $server, in s: $(sort -g "$work/$question-$server" | paste -sd ' ')"
         done
     done
+    step_sessions
 }
 
 # From the leader's death to the next write, as in scenarios/failover.toml.
