@@ -35,7 +35,7 @@
 //! | You already have | Use | Guide in the repository |
 //! |---|---|---|
 //! | nothing but tokio | `open` | `docs/use/embedding.md` |
-//! | a store with its own apply loop and snapshots, or no `std` | [`Lessor`] | `docs/use/bare-core.md` |
+//! | a store with its own apply loop and snapshots, or no `std` | [`Lessor`], in `epoch::EpochLessor` if it is replicated | `docs/use/bare-core.md` |
 //! | a consensus library that you drive from an event loop | `Replica` | `docs/use/own-host.md` |
 //! | a consensus library with tokio tasks of its own | `driver::Bridge` | `docs/use/own-log.md` |
 //!
@@ -82,14 +82,17 @@
 //!    [`poll_timeout`](Lessor::poll_timeout). An early call does nothing, and a late call only delays what is due.
 //! 7. **Only the primary tracks expiry.** [`promote`](Lessor::promote) one member, once it has applied every entry of
 //!    earlier terms, and once in a term. [`demote`](Lessor::demote) it as soon as its leadership is in doubt, and between
-//!    two terms.
+//!    two terms. Rules 5 and 7 hold only if at most one member leads a term (`one-leader`), and if a member that has
+//!    restarted or stepped down leads only a later term (`new-term`). openraft 0.9, for one, resumes its term.
 //! 8. **After a restart** pass the stored state to [`recover`](Lessor::recover), and promote by rule 7. Every lease then
 //!    starts with the time that it had left at its last checkpoint, or else its full TTL, because deadlines are not stored.
 //! 9. **Replicas apply the same commands in the same order.** They then have the same
 //!    [`digest`](Lessor::digest). A renew is no command, but it is a linearizable read: **answer it only after a quorum
-//!    has confirmed this member's leadership**, or a deposed primary keeps a second holder alive.
+//!    has confirmed this member's leadership**, or a deposed primary keeps a second holder alive. A ReadIndex round
+//!    that a follower forwards confirms nothing about that follower.
 //!
-//! [`Member`] keeps rules 3 to 5 and 7 to 9 for its host. `docs/use/bare-core.md` shows how to keep them yourself.
+//! [`Member`] keeps rules 3 to 5 and 7 to 9 for its host. `epoch::EpochLessor` keeps them without terms, on any log
+//! whose members apply the same entries in the same order.
 //!
 //! # A host in twenty lines
 //!
@@ -144,6 +147,7 @@
 //!
 //! - `std`: `Replica`, the trait `Backend`, a store in memory, and the suite for stores.
 //! - `serde`: `Serialize` and `Deserialize` for every type that appears in a trace or is sent over the network.
+//! - `epoch`: `EpochLessor`, the protocol for a replicated store that has its own log. It needs no `std`.
 //! - `recording`: a member's inputs and outputs, as bytes; with `tokio`, a flight recorder that writes them to files.
 //! - `redb`: a backend on the embedded store redb.
 //! - `tokio`: the driver, its handle, and the runtime on tokio.
@@ -165,6 +169,8 @@ mod contract;
 pub mod driver;
 #[cfg(any(feature = "redb", feature = "tokio"))]
 mod entropy;
+#[cfg(feature = "epoch")]
+pub mod epoch;
 mod error;
 #[doc(hidden)]
 pub mod knobs;

@@ -17,25 +17,14 @@ pub(crate) enum Bug {
     /// The host checks its timer only while no request is waiting.
     StarvedTimer,
 
-    // Each mistake of the replicated host breaks the rule beside its name in docs/use/bare-core.md.
-    AppliedTwice,
+    // docs/use/bare-core.md describes the mistakes of the replicated host.
     PutBeforeAttach,
     IgnoredPutAttaches,
     NoDetach,
     KeysStay,
     SnapshotWithoutLeases,
-    SnapshotWithoutItems,
-    NoBarrier,
-    NoDemotion,
     NoTimer,
-    LocalRevoke,
-    DroppedCheckpoints,
-    OtherTerm,
-    LocalRenew,
     LocalRead,
-    BackdatedRenew,
-    RepeatedIds,
-    UncheckedGrant,
 }
 
 impl Bug {
@@ -49,24 +38,13 @@ impl Bug {
         ("starved-timer", Self::StarvedTimer),
     ];
 
-    pub(crate) const REPLICATED: [(&str, Self); 18] = [
-        ("applied-twice", Self::AppliedTwice),
+    pub(crate) const REPLICATED: [(&str, Self); 7] = [
         ("put-before-attach", Self::PutBeforeAttach),
         ("ignored-put-attaches", Self::IgnoredPutAttaches),
         ("no-detach", Self::NoDetach),
         ("keys-stay", Self::KeysStay),
         ("snapshot-without-leases", Self::SnapshotWithoutLeases),
-        ("snapshot-without-items", Self::SnapshotWithoutItems),
-        ("no-barrier", Self::NoBarrier),
-        ("no-demotion", Self::NoDemotion),
         ("no-timer", Self::NoTimer),
-        ("local-revoke", Self::LocalRevoke),
-        ("dropped-checkpoints", Self::DroppedCheckpoints),
-        ("other-term", Self::OtherTerm),
-        ("local-renew", Self::LocalRenew),
         ("local-read", Self::LocalRead),
-        ("backdated-renew", Self::BackdatedRenew),
-        ("repeated-ids", Self::RepeatedIds),
-        ("unchecked-grant", Self::UncheckedGrant),
     ];
 }

@@ -44,7 +44,7 @@ pub(crate) fn has_empty_item(request: &Request) -> bool {
 }
 
 /// Serves a request that changes nothing.
-pub(crate) fn read(lessor: &mut Lessor, now: Instant, request: &Request) -> Response {
+pub(crate) fn read(lessor: &Lessor, now: Instant, request: &Request) -> Response {
     let time_to_live = |id| {
         let lease = lessor.lookup(id)?;
         let remaining = lessor.remaining(now, id)?;

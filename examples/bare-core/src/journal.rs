@@ -25,8 +25,8 @@ pub(crate) enum Row {
     Applied(LogIndex, Digest),
     /// A lease's deadline. Only the bug `stored-deadline` writes this row.
     Deadline(LeaseId, Instant),
-    /// Deletes everything, before the rows of a snapshot.
-    Reset,
+    /// A snapshot of the replicated host, with its index.
+    Replicated(LogIndex, Vec<u8>),
 }
 
 /// The state after all complete records.
@@ -36,6 +36,7 @@ pub(crate) struct Stored {
     pub(crate) items: BTreeMap<Item, LeaseId>,
     pub(crate) applied: Option<(LogIndex, Digest)>,
     pub(crate) deadlines: BTreeMap<LeaseId, Instant>,
+    pub(crate) replicated: (LogIndex, Vec<u8>),
 }
 
 impl Journal {
@@ -114,7 +115,7 @@ impl Stored {
             Row::Write(Write::DeleteLease(id)) => drop(self.leases.remove(&id)),
             Row::Write(Write::PutItem(item, id)) => drop(self.items.insert(item, id)),
             Row::Write(Write::DeleteItem(item)) => drop(self.items.remove(&item)),
-            Row::Reset => *self = Self::default(),
+            Row::Replicated(index, bytes) => self.replicated = (index, bytes),
             Row::Applied(index, digest) => self.applied = Some((index, digest)),
             Row::Deadline(id, deadline) => drop(self.deadlines.insert(id, deadline)),
         }
@@ -136,7 +137,9 @@ impl Row {
             Self::Write(Write::DeleteItem(item)) => [numbers(&[4]), key(item)].concat(),
             Self::Applied(index, digest) => numbers(&[5, index.0, digest.as_u64()]),
             Self::Deadline(id, deadline) => numbers(&[6, number(id), deadline.as_nanos()]),
-            Self::Reset => numbers(&[7]),
+            Self::Replicated(index, bytes) => {
+                [&numbers(&[7, index.0, bytes.len() as u64]), &bytes[..]].concat()
+            }
         }
     }
 }
@@ -171,7 +174,7 @@ impl<'a> Reader<'a> {
             4 => Row::Write(Write::DeleteItem(self.item()?)),
             5 => Row::Applied(LogIndex(self.number()?), Digest::from_u64(self.number()?)),
             6 => Row::Deadline(self.id()?, Instant::from_nanos(self.number()?)),
-            7 => Row::Reset,
+            7 => Row::Replicated(LogIndex(self.number()?), self.item()?.key().into()),
             _ => return None,
         })
     }

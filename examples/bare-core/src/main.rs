@@ -81,12 +81,7 @@ mod tests {
     /// Each paragraph of the guide's excerpts is in the source, apart from the blocks that inject bugs.
     #[test]
     fn guide_has_this_code() {
-        let source = [
-            include_str!("host.rs"),
-            include_str!("replicated/node.rs"),
-            include_str!("replicated/store.rs"),
-        ]
-        .concat();
+        let source = include_str!("host.rs");
         let mut lines = source.lines();
         let mut correct = String::new();
         while let Some(line) = lines.next() {
@@ -106,8 +101,7 @@ mod tests {
 
     #[test]
     fn each_bug_is_found() {
-        // The guide says why no client sees this one.
-        for (name, testbed) in with_bugs().filter(|(name, _)| *name != "applied-twice") {
+        for (name, testbed) in with_bugs() {
             let report =
                 first_failure(&testbed, 100).unwrap_or_else(|| panic!("{name} is not found"));
             println!("{name}: seed {}: {}", report.seed, report.violations[0]);

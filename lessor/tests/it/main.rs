@@ -3,6 +3,7 @@
 mod core;
 mod docs;
 mod driver;
+mod epoch;
 mod laws;
 mod member;
 mod store;

@@ -181,6 +181,24 @@ impl Seat {
         Ok(SimLog { shared, member, source })
     }
 
+    /// As [`log`](Self::log), for a host whose entries mean something else than their `Command`s, such as bytes of its
+    /// own in the payload of `Command::Host`. Only client histories and the audit check such a host. The modelled log
+    /// cannot build its snapshots, and sends a lagging member the entries instead.
+    ///
+    /// # Errors
+    ///
+    /// As for `log`.
+    pub fn opaque_log(&mut self) -> Result<SimLog, HostError> {
+        self.shared.world().set_log_opaque();
+        self.log()
+    }
+
+    /// A random number, determined by the scenario's seed.
+    #[must_use]
+    pub fn random(&self) -> u64 {
+        self.shared.world().draw_for_log()
+    }
+
     /// The network between the members, for a host that replicates its leases itself. Otherwise the [log](Self::log)
     /// owns the network.
     ///

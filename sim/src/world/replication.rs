@@ -98,6 +98,12 @@ impl World {
         }
     }
 
+    /// Declares that only the host knows what its entries mean.
+    pub(crate) fn set_log_opaque(&mut self) {
+        self.observers.oracle_mut().knows_no_log();
+        self.with_modelled_log(|raft, _| raft.set_opaque());
+    }
+
     /// A member's driver starts its log.
     pub(crate) fn log_started(&mut self, member: MemberId, applied: LogIndex) {
         let clock = self.clock(member).read(self.now());

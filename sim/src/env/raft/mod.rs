@@ -32,6 +32,8 @@ mod tests;
 pub struct Raft {
     delays: Delays,
     compact_every: Option<u64>,
+    /// Whether the entries mean something else than their commands, so that no snapshot can be built from them.
+    is_opaque: bool,
     random: ChaCha8Rng,
     peers: Vec<Peer>,
     /// The committed entries: a global view that no member has.
@@ -106,6 +108,7 @@ impl Raft {
         Self {
             delays,
             compact_every,
+            is_opaque: false,
             random,
             peers: (0..members).map(|_| Peer::default()).collect(),
             committed: Vec::new(),
@@ -215,7 +218,12 @@ impl Raft {
 
     /// Delivers a member's next committed entries as a snapshot, once it is a follower.
     pub(crate) fn send_snapshot_next(&mut self, member: MemberId) {
-        self.peer_mut(member).wants_snapshot = true;
+        self.peer_mut(member).wants_snapshot = !self.is_opaque;
+    }
+
+    pub(crate) fn set_opaque(&mut self) {
+        self.is_opaque = true;
+        self.compact_every = None;
     }
 
     /// Cancels [`lose`](Self::lose) and [`repeat`](Self::repeat).

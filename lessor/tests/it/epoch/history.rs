@@ -1,0 +1,127 @@
+//! What clients have asked and been told, checked against the committed log.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use lessor::{Error, Instant, LeaseId, RequestError, Response, Ttl};
+
+/// Each grant has a TTL of its own, which tells leases with one ID apart.
+pub(super) type Leases = BTreeMap<LeaseId, Ttl>;
+
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub(super) enum Ask {
+    Grant(Option<LeaseId>, Ttl),
+    Revoke(LeaseId),
+    Renew(LeaseId),
+    Read,
+}
+
+#[derive(Debug)]
+pub(super) struct Call {
+    pub(super) ask: Ask,
+    pub(super) member: usize,
+    sent: Instant,
+    /// The length of the log when the call was sent, and when it had a definite result.
+    began: usize,
+    ended: usize,
+    pub(super) result: Option<Result<Response, RequestError>>,
+}
+
+pub(super) struct History {
+    pub(super) calls: Vec<Call>,
+    /// The leases after each number of entries.
+    states: Vec<Leases>,
+    granted: BTreeSet<Ttl>,
+    issued: BTreeSet<LeaseId>,
+}
+
+impl History {
+    pub(super) fn new() -> Self {
+        Self {
+            calls: Vec::new(),
+            states: vec![Leases::new()],
+            granted: [].into(),
+            issued: [].into(),
+        }
+    }
+
+    pub(super) fn leases(&self) -> &Leases {
+        self.states.last().unwrap()
+    }
+
+    pub(super) fn handle_call(&mut self, sent: Instant, member: usize, ask: Ask) -> usize {
+        let began = self.states.len() - 1;
+        self.calls.push(Call { ask, member, sent, began, ended: usize::MAX, result: None });
+        self.calls.len() - 1
+    }
+
+    pub(super) fn handle_commit(&mut self, leases: Leases) {
+        for (id, ttl) in &leases {
+            let is_new = self.leases().get(id) != Some(ttl);
+            assert!(!is_new || self.granted.insert(*ttl), "the grant of {ttl} has applied twice");
+        }
+        self.states.push(leases);
+    }
+
+    /// `applied` is the number of entries that the responding member has applied.
+    pub(super) fn handle_response(
+        &mut self,
+        number: usize,
+        applied: usize,
+        result: Result<Response, RequestError>,
+    ) {
+        let call = &mut self.calls[number];
+        let mut during = self.states[call.began..].iter();
+        let is_right = match (call.ask, &result) {
+            (_, Err(RequestError::NotPrimary { .. } | RequestError::Unknown)) => true,
+            (Ask::Grant(chosen, asked), Ok(Response::Granted { id, ttl, .. })) => {
+                *ttl == asked && chosen.map_or_else(|| self.issued.insert(*id), |it| it == *id)
+            }
+            (Ask::Renew(id), Ok(Response::Renewed { ttl })) => {
+                during.any(|it| it.get(&id) == Some(ttl))
+            }
+            (Ask::Renew(id), Err(RequestError::Refused(Error::LeaseNotFound))) => {
+                during.any(|it| !it.contains_key(&id))
+            }
+            (Ask::Read, Ok(Response::Done)) => applied >= call.began,
+            // One entry can revoke and grant an ID, so only the lease from before the call is sure to be gone.
+            (
+                Ask::Revoke(id),
+                Ok(Response::Applied { .. }) | Err(RequestError::Refused(Error::LeaseNotFound)),
+            ) => self.states[call.began]
+                .get(&id)
+                .is_none_or(|ttl| during.any(|it| it.get(&id) != Some(ttl))),
+            (Ask::Grant(chosen, _), Err(RequestError::Refused(Error::LeaseExists))) => {
+                chosen.is_some()
+            }
+            _ => false,
+        };
+        assert!(is_right && call.result.is_none(), "{call:?} gets {result:?}");
+        call.ended = match result {
+            Err(RequestError::Unknown) => usize::MAX,
+            Err(_) => 0,
+            Ok(_) => self.states.len() - 1,
+        };
+        call.result = Some(result);
+    }
+
+    pub(super) fn check(&self, now: Instant, timeout: Duration) {
+        for call in &self.calls {
+            match (call.ask, &call.result) {
+                (_, None) => assert!(now < call.sent + timeout, "{call:?} is overdue"),
+                (_, &Some(Ok(Response::Granted { id, ttl, .. })))
+                | (Ask::Renew(id), &Some(Ok(Response::Renewed { ttl }))) => {
+                    let revokes = |it: &Call| it.ask == Ask::Revoke(id) && it.ended > call.began;
+                    let is_kept = now >= call.sent + ttl.as_duration()
+                        || self.leases().get(&id) == Some(&ttl)
+                        || self.calls.iter().any(revokes);
+                    assert!(is_kept, "lease {id} has ended by {now}, within the TTL of {call:?}");
+                }
+                (Ask::Grant(_, ttl), Some(Err(error))) if *error != RequestError::Unknown => {
+                    assert!(!self.granted.contains(&ttl), "{call:?} has taken effect");
+                }
+                _ => {}
+            }
+        }
+    }
+}
