@@ -60,6 +60,7 @@ fn standalone(bug: Option<Bug>) -> Testbed {
 #[cfg(test)]
 mod tests {
     use lessor_sim::record::report::{Report, Verdict};
+    use lessor_sim::scenario::Script;
 
     use super::*;
 
@@ -75,6 +76,44 @@ mod tests {
         let on_raft = replicated(None).with_log("raft").unwrap();
         for (testbed, seeds) in [(standalone(None), 100), (replicated(None), 100), (on_raft, 10)] {
             assert_eq!(first_failure(&testbed, seeds).map(|it| (it.seed, it.violations)), None);
+        }
+    }
+
+    fn run(testbed: &Testbed, host: &str, text: &str) -> Report {
+        let script = Script::from_toml("x", &format!("host = '{host}'\n{text}")).unwrap();
+        testbed.replay_script(&script)
+    }
+
+    #[test]
+    fn readme_file_judges_this_host() {
+        let file = include_str!("../../../scenarios/failover.toml");
+        let guards = file.replace("client = \"etcd\", pings", "keep_alive");
+        for text in [file, &guards] {
+            assert_eq!(run(&replicated(None), "replicated", text).verdict(), Verdict::Clean);
+            assert_ne!(run(&replicated(Some(Bug::KeysStay)), "replicated", text).violations, []);
+        }
+    }
+
+    #[test]
+    fn file_says_what_this_host_lacks() {
+        let uncoordinated = standalone(Some(Bug::TwoPrimaries));
+        for (testbed, host, action, lack) in [
+            (&replicated(None), "replicated", "recipe = { op = 'lock' }", Some("need a `Handle`")),
+            (&replicated(None), "replicated", "recipe = { op = 'open' }", None),
+            (
+                &uncoordinated,
+                "bare-core",
+                "kill = { member = 'leader' }",
+                Some("roles need the tap"),
+            ),
+            (&uncoordinated, "bare-core", "kill = { member = 2 }", None),
+        ] {
+            let text = format!(
+                "schema = 8\nmembers = 3\nduration = '3s'\nstep = [{{ at = '0s', {action} }}]"
+            );
+            let report = run(testbed, host, &text);
+            assert_eq!(report.verdict(), lack.map_or(Verdict::Clean, |_| Verdict::Vacuous));
+            assert!(report.findings().all(|it| it.contains(lack.unwrap())), "{action}");
         }
     }
 

@@ -154,6 +154,7 @@ impl SessionLease {
 
     /// Ends the session because its lease is gone.
     pub(super) fn handle_revoked(&self) -> Error {
+        self.handle.executor().report(Milestone::Gone(self.id));
         self.ended.set(Error::SessionLost(RequestError::from(crate::Error::LeaseNotFound).into()))
     }
 

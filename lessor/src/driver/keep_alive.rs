@@ -65,6 +65,13 @@ impl KeepAlive {
         lock(&self.probe.validity).deadline
     }
 
+    /// Reads the deadline while another task awaits the guard. Only for `lessor-sim`; not a stable API.
+    #[doc(hidden)]
+    pub fn deadline_reader(&self) -> impl Fn() -> Instant + Send + use<> {
+        let validity = self.probe.validity.clone();
+        move || lock(&validity).deadline
+    }
+
     /// The time until the [`deadline`](Self::deadline); zero if the lease is lost.
     #[must_use]
     pub fn remaining(&self) -> Duration {

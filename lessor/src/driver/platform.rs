@@ -42,4 +42,6 @@ pub enum Milestone<'a> {
     Checked,
     /// The client's keep-alive guard relies on this lease until a new deadline. Without one, the guard was dropped.
     Relies(LeaseId, Option<Instant>),
+    /// The client's session has learnt that this lease is gone.
+    Gone(LeaseId),
 }

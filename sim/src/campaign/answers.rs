@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::record::fulfilment::Share;
+use crate::record::fulfilment::{Checked, Share, Status};
 
 /// A duration in milliseconds for each seed.
 pub(crate) type Samples = BTreeMap<u64, u64>;
@@ -19,7 +19,13 @@ pub(crate) struct Answer {
     pub(crate) missed: BTreeSet<u64>,
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) unchecked: BTreeSet<u64>,
-    /// How many seeds met it although its lease or lock never existed, by the sentence that says so.
+    /// The seeds that met it although it could not have failed.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) doubtful: BTreeSet<u64>,
+    /// The missed seeds in which the condition was false when the faults ended.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) still_false: BTreeSet<u64>,
+    /// How many seeds are doubtful or unchecked, by the reason.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) caveats: BTreeMap<String, usize>,
     /// One entry for each fault after which the condition became true in some seed.
@@ -61,6 +67,7 @@ pub(crate) struct RangeValues {
 pub(crate) struct Part {
     pub(crate) ends_ms: [u64; 2],
     pub(crate) missed: Share,
+    pub(crate) doubtful: usize,
     pub(crate) lapsed: Share,
 }
 
@@ -74,6 +81,31 @@ pub(crate) struct Dependence {
 }
 
 impl Answer {
+    pub(super) fn count(&mut self, seed: u64, Checked { status, timing, lapses }: &Checked) {
+        let reason = match status {
+            Status::Met { caveat } => {
+                self.met += 1;
+                self.doubtful.extend(caveat.as_ref().and(Some(seed)));
+                caveat.as_ref()
+            }
+            Status::Missed => {
+                self.missed.insert(seed);
+                self.still_false.extend(timing.stays_false.then_some(seed));
+                None
+            }
+            Status::Skipped { why } => {
+                self.unchecked.insert(seed);
+                Some(why)
+            }
+        };
+        if let Some(reason) = reason {
+            *self.caveats.entry(reason.clone()).or_default() += 1;
+        }
+        for (group, share) in lapses {
+            self.lapses.entry(group.clone()).or_default().insert(seed, *share);
+        }
+    }
+
     pub(super) fn add_delays(
         &mut self,
         step: usize,
@@ -91,6 +123,8 @@ impl Answer {
         self.met += other.met;
         self.missed.extend(other.missed);
         self.unchecked.extend(other.unchecked);
+        self.doubtful.extend(other.doubtful);
+        self.still_false.extend(other.still_false);
         for (caveat, seeds) in other.caveats {
             *self.caveats.entry(caveat).or_default() += seeds;
         }
@@ -124,12 +158,6 @@ impl Answer {
         checked.partition(|(seed, _)| self.missed.contains(seed)).into()
     }
 
-    /// The number of missed seeds in which the condition did not become true later either.
-    pub(crate) fn never_true(&self) -> usize {
-        let is_timed = |seed| self.became_true.iter().any(|it| it.ms_by_seed.contains_key(seed));
-        self.missed.iter().filter(|seed| !is_timed(*seed)).count()
-    }
-
     fn dependence(&self, range: usize, samples: &Samples) -> Option<Dependence> {
         let [missed, met] = self.split(samples);
         Some(Dependence { range, missed_ms: extremes(&missed)?, met_ms: extremes(&met)? })
@@ -148,6 +176,7 @@ impl Answer {
         for (seed, ms) in range.ms_by_seed.iter().filter(|it| !self.unchecked.contains(it.0)) {
             let Some(part) = parts.iter_mut().rfind(|it| it.ends_ms[0] <= *ms) else { continue };
             part.missed.record(self.missed.contains(seed));
+            part.doubtful += usize::from(self.doubtful.contains(seed));
             let shares = self.lapses.values().filter_map(|shares| shares.get(seed));
             part.lapsed = shares.fold(part.lapsed, Share::plus);
         }

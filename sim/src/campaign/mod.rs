@@ -1,6 +1,5 @@
 //! Runs many scenarios: campaigns over seeds, shrinking, model checking and injected bugs.
 
-#[cfg(not(lessor_sim_no_cli))]
 pub(crate) mod answers;
 #[cfg(not(lessor_sim_no_cli))]
 pub mod bank;
@@ -19,9 +18,11 @@ pub mod machine;
 #[cfg(not(lessor_sim_no_cli))]
 pub mod mutants;
 pub mod pool;
+pub(crate) mod results;
 #[cfg(not(lessor_sim_no_cli))]
 pub mod seeds;
 pub mod shrink;
+pub(crate) mod summary;
 #[cfg(not(lessor_sim_no_cli))]
 pub mod why;
 

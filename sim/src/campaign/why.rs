@@ -58,6 +58,7 @@ pub(crate) fn measure(
     interrupted: &Arc<AtomicBool>,
     done: impl Fn() + Sync,
 ) -> Vec<Moment> {
+    let mut scenario = scenario.drawn();
     let goal = fingerprint(first);
     let violation = first.violations.first();
     let failed_at = first.failed_at();
@@ -67,7 +68,6 @@ pub(crate) fn measure(
         && scenario.expects.iter().any(|it| matches!(it.condition, Condition::Expired { .. }));
     let at_the_end = failed_at >= origin + scenario.duration || counts_expiries;
     let until = Some(failed_at + BEHIND).filter(|_| !at_the_end);
-    let mut scenario = scenario.drawn();
     match missed.first() {
         Some(miss) if violation.is_none() => scenario.expect_only(miss.id),
         Some(_) | None => scenario.expects.clear(),

@@ -11,6 +11,7 @@ use anstyle::{AnsiColor, Style};
 
 use crate::campaign::batch::Replayed;
 use crate::campaign::{EXPECTATION, fingerprint};
+pub(crate) use crate::model::text::count;
 use crate::record::report::{Report, Verdict};
 
 use super::Tool;
@@ -83,11 +84,6 @@ impl fmt::Display for Heading {
         f.pad(self.word)?;
         write!(f, "{style:#}")
     }
-}
-
-/// A number with a singular or plural noun.
-pub(crate) fn count(number: usize, one: &str, many: &str) -> String {
-    format!("{number} {}", if number == 1 { one } else { many })
 }
 
 /// The destination of a machine-readable result. It is opened before the work starts, and keeps its

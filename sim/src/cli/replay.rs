@@ -32,7 +32,7 @@ use super::output::{
 use super::pager::print_paged;
 use super::progress::Progress;
 use super::recording;
-use super::run::record;
+use super::run::{notes, record};
 use super::{Tool, bundle, debug};
 use crate::model::shell::quote_path;
 
@@ -163,6 +163,7 @@ fn run_scenario(tool: &Tool, args: &ReplayArgs) -> Result<u8, u8> {
         let own = &scenario.log_name;
         besides.push(format!("note: this ran on the file's own log, {own}, and not on {log}"));
     }
+    besides.extend(notes(tool, &scenario, &replayed.report).iter().map(|it| format!("note: {it}")));
     if tool.verbose {
         besides.extend(
             replayed.report.misses().map(|miss| format!("note: {miss}, which `may_miss` allows")),

@@ -14,7 +14,7 @@ use crate::campaign::pool::cores;
 use crate::host::Job;
 use crate::judge::Judgements;
 use crate::record::idle_faults::IdleFaults;
-use crate::record::report::Verdict;
+use crate::record::report::{Report, Verdict};
 use crate::scenario::Script;
 
 use super::Tool;
@@ -88,7 +88,7 @@ fn replay(tool: &Tool, args: &RunArgs, paths: &[PathBuf]) -> u8 {
         progress.done();
         let script = &scenarios[position].1;
         let path = replayed.path.display();
-        if let Some(note) = script.describe_raised_ttl().filter(|_| !script.may_miss) {
+        for note in notes(tool, script, &replayed.report) {
             progress.print_above(&format!("note: {path}: {note}"));
         }
         if replayed.verdict() != Verdict::Clean {
@@ -102,8 +102,12 @@ fn replay(tool: &Tool, args: &RunArgs, paths: &[PathBuf]) -> u8 {
             let fulfilment = &replayed.report.trace.fulfilment;
             for step in script.steps.iter().filter(|step| !fulfilment.had_effect(step)) {
                 let text = step.action_in_words();
-                progress
-                    .print_above(&format!("warning: {path}:{}: {text} had no effect", step.line));
+                let reason = step.position.and_then(|position| fulfilment.reasons.get(&position));
+                let why = reason.map(|why| format!(": {why}")).unwrap_or_default();
+                progress.print_above(&format!(
+                    "warning: {path}:{}: {text} had no effect{why}",
+                    step.line
+                ));
             }
         }
     };
@@ -130,6 +134,16 @@ fn replay(tool: &Tool, args: &RunArgs, paths: &[PathBuf]) -> u8 {
         print_error(&format!("interrupted: {left} not replayed"));
     }
     code
+}
+
+/// What qualifies the verdict of a file. A generated or shrunk one asks no question, and gets no note on its settings.
+pub(super) fn notes(tool: &Tool, script: &Script, report: &Report) -> Vec<String> {
+    let of_settings = script.describe_raised_ttl().into_iter().chain(tool.testbed.notes(script));
+    let caveats = script.expects.iter().filter_map(|expect| {
+        let caveat = report.trace.fulfilment.met.get(&expect.id())?.as_ref()?;
+        Some(format!("line {} was met, but {caveat}", expect.line))
+    });
+    of_settings.filter(|_| !script.may_miss || !script.expects.is_empty()).chain(caveats).collect()
 }
 
 /// Loads all scenarios, or reports each invalid one.

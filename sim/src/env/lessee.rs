@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use lessor::{Error, Item, LeaseId, MemberId, Request, RequestError, Response, Ttl};
+use lessor::{Error, Instant, Item, LeaseId, MemberId, Request, RequestError, Response, Ttl};
 
 use super::etcd_client::{EtcdClient, Servers};
 use super::rotation::Rotation;
@@ -33,6 +33,10 @@ pub struct Lessee {
     policy: Policy,
     /// When the client sent its last write that has committed.
     written: Duration,
+    /// When the next renew was due, after the last success.
+    renew_at: Duration,
+    /// The TTL that the grant has returned.
+    granted: Ttl,
     etcd: Option<Box<EtcdClient>>,
 }
 
@@ -101,6 +105,8 @@ impl Lessee {
                 rotation: Rotation::default(),
                 policy: Policy::Plain,
                 written: at,
+                renew_at: at,
+                granted: herd.ttl,
                 etcd: None,
             };
             (at, client)
@@ -128,6 +134,22 @@ impl Lessee {
     /// Handles the exit of a member's process, which closes its connections.
     pub(crate) fn handle_exit(&mut self, now: Duration, member: MemberId) {
         self.etcd.iter_mut().for_each(|etcd| etcd.handle_exit(now, member));
+    }
+
+    /// Replaces the guard by plain renews at its pace, for a host without a handle.
+    pub(crate) fn forgo_guard(&mut self) {
+        self.keep_alive = false;
+        self.renew_every = Some(self.granted.as_duration() / 3);
+        self.action = Action::Renew;
+    }
+
+    /// Since when a renew is due, unless the client has ended. `guard` is the deadline of its guard, if it has one.
+    pub(crate) fn renew_due(&self, now: Duration, guard: Option<Instant>) -> Option<Duration> {
+        let early = self.granted.as_duration() * 2 / 3;
+        let of_guard = guard.map(|end| (now + self.clock.until(now, end)).saturating_sub(early));
+        let due =
+            of_guard.or(self.etcd.as_ref().map(|etcd| etcd.renew_at())).unwrap_or(self.renew_at);
+        (self.action != Action::Idle && !self.has_vanished(now)).then_some(due)
     }
 
     pub(crate) fn give_up(&mut self) {
@@ -247,6 +269,9 @@ impl Lessee {
             };
             return Next { label, at: is_read.then_some(now) };
         }
+        if let Some((_, Ok(Response::Granted { ttl, .. }))) = answer {
+            self.granted = *ttl;
+        }
         let again = Some(now + PAUSE);
         if answer.is_some_and(|(_, answer)| matches!(answer, Ok(_) | Err(RequestError::Refused(_))))
         {
@@ -296,7 +321,8 @@ impl Lessee {
             Policy::Plain => Action::Renew,
         };
         let pause = self.renew_every.filter(|_| !self.keep_alive).unwrap_or_default();
-        (self.action != Action::Idle).then_some(sent + pause)
+        self.renew_at = sent + pause;
+        (self.action != Action::Idle).then_some(self.renew_at)
     }
 }
 

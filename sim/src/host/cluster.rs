@@ -312,7 +312,9 @@ impl Cluster {
             match kept {
                 Some(Ok((mut guard, renewing))) => {
                     spawn(renewing);
-                    shared.update(|world| world.guard_started(call));
+                    shared.update(|world| {
+                        world.guard_started(call, Box::new(guard.deadline_reader()))
+                    });
                     clock.unobserved(async { check_guard(&guard, &clock, false) }).await;
                     let why = tokio::select! {
                         biased;

@@ -77,7 +77,7 @@ impl Platform for SimPlatform {
         let open = Arc::new(());
         let accept = move |cx: &mut Context<'_>| {
             if !incoming.is_empty()
-                && Arc::strong_count(&open) > shared.world().descriptor_limit(member)
+                && shared.world().lacks_descriptors(member, Arc::strong_count(&open))
             {
                 return Poll::Ready(Some(Err(io::Error::other("too many open files"))));
             }

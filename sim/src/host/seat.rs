@@ -226,8 +226,8 @@ impl Seat {
     }
 
     /// Starts serving the member's requests with `handler`. The future is dropped if the caller abandons its request.
-    /// Guards ([`KeepAlive`](lessor::driver::KeepAlive)) and subscribers of expired leases need a [`Handle`], so they
-    /// get no response.
+    /// Locks, watches and subscribers of expired leases need a [`Handle`], so their steps have no effect. Herds send
+    /// plain renews in place of guards.
     pub fn serve_with<A>(&self, handler: impl Fn(Request) -> A + Send + Sync + 'static)
     where
         A: Future<Output = Result<Response, CallError>> + Send + 'static,

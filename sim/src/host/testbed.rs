@@ -22,7 +22,7 @@ use crate::env::journal::JournalBackend;
 use crate::fault::{self, Injector};
 use crate::generate::Selection;
 use crate::judge::{Registry, registry};
-use crate::scenario::{Origin, PartName, Script};
+use crate::scenario::{PartName, Script};
 
 /// Runs a member on a simulated machine.
 ///
@@ -219,9 +219,6 @@ impl Testbed {
         let knobs =
             [lessor::knobs::ALL, lessor_raft::knobs::ALL, self.application.knobs()].concat();
         deployment.check_knobs(&knobs).map_err(|error| format!("{name}: {error}"))?;
-        if self.starts_clients && scenario.times_from != Origin::Start {
-            return Err(format!("{name}: an application's clients do not wait for `times_from`; use the step `await-leader`").into());
-        }
         let (fewest, most) = self.guarantees(host).members().into_inner();
         let limit = match *members {
             2.. if most == 1 => "does not promise replication; set members = 1".to_owned(),
@@ -231,6 +228,25 @@ impl Testbed {
         };
         let noun = if *members == 1 { "member" } else { "members" };
         Err(format!("{name}: it has {members} {noun}, but the host \"{host}\" {limit}").into())
+    }
+
+    /// Says where a run of this file differs from what its author may assume.
+    pub(crate) fn notes(&self, file: &Script) -> Vec<String> {
+        let parts = [
+            ("host", &self.host, &file.host, file.host == PartName::DRIVER),
+            ("store", &self.store, &file.store, file.store == PartName::REDB),
+            (
+                "log.name",
+                &self.log,
+                &file.log_name,
+                self.arguments.is_empty() && file.log_name == PartName::MODELLED,
+            ),
+        ];
+        let unused = parts.into_iter().filter_map(|(key, own, named, is_default)| {
+            let own = own.as_ref().filter(|_| is_default)?;
+            Some(format!("this ran on the built-in \"{named}\", and says nothing about yours; add {key} = \"{own}\" to the file"))
+        });
+        unused.chain(file.describe_raised_intervals()).chain(file.describe_spared_herds()).collect()
     }
 
     /// The guarantees of a registered host.
@@ -421,4 +437,19 @@ fn add<T>(parts: &mut BTreeMap<PartName, T>, kind: &str, name: &str, part: T) ->
     let before = parts.insert(name.clone(), part);
     assert!(before.is_none(), "there is a {kind} {name} already");
     name
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn file_that_skips_the_own_host_gets_a_note() {
+        let file =
+            |key| Script::from_toml("x", &format!("schema = 8\nduration = '1s'\n{key}")).unwrap();
+        let own = Testbed::new().host("mine", DriverHost);
+        assert!(own.notes(&file("")).concat().contains("add host = \"mine\""));
+        assert!(own.notes(&file("host = 'mine'")).is_empty());
+        assert!(Testbed::new().with_log("raft").unwrap().notes(&file("")).is_empty());
+    }
 }

@@ -166,3 +166,8 @@ pub(crate) fn moment(at: Duration) -> String {
 pub(crate) fn span(span: Duration) -> String {
     lessor_spec::words::millis(span.as_millis())
 }
+
+/// A number with a singular or plural noun.
+pub(crate) fn count(number: usize, one: &str, many: &str) -> String {
+    format!("{number} {}", if number == 1 { one } else { many })
+}

@@ -6,6 +6,7 @@ use std::fmt;
 use std::time::Duration;
 
 use lessor::LeaseId;
+use serde::{Deserialize, Serialize};
 
 use super::report::Unmet;
 use crate::model::text::moment;
@@ -17,17 +18,20 @@ pub(crate) struct Fulfilment {
     pub(crate) origin: Duration,
     /// The positions of the steps that took effect.
     pub(crate) effective: BTreeSet<usize>,
-    /// The expectations that were met, each with a caveat if its lease or lock never existed.
+    /// The expectations that were met, each with a caveat if it could not have failed.
     pub(crate) met: BTreeMap<ExpectId, Option<String>>,
     /// The failed expectations, the earliest first.
     pub(crate) missed: Vec<Miss>,
-    pub(crate) delays: BTreeMap<ExpectId, Delay>,
+    /// Why expectations were not checked, and why the steps at these positions had no effect, as far as that is known.
+    pub(crate) skipped: BTreeMap<ExpectId, String>,
+    pub(crate) reasons: BTreeMap<usize, String>,
+    pub(crate) timings: BTreeMap<ExpectId, Timing>,
     /// For each expectation on `lapsed`, the lapsed clients of each herd, or of each other client's name.
     pub(crate) lapses: BTreeMap<ExpectId, BTreeMap<String, Share>>,
 }
 
 /// So many out of a total.
-#[derive(Clone, Copy, Debug, Default, serde::Serialize, serde::Deserialize)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Share {
     pub(crate) count: usize,
     pub(crate) of: usize,
@@ -53,17 +57,56 @@ impl fmt::Display for Share {
 }
 
 impl Fulfilment {
+    pub(crate) fn results(&self) -> RunResults {
+        let met = self.met.iter().map(|(id, it)| (*id, Status::Met { caveat: it.clone() }));
+        let missed = self.missed.iter().map(|miss| (miss.id, Status::Missed));
+        let skipped =
+            self.skipped.iter().map(|(id, it)| (*id, Status::Skipped { why: it.clone() }));
+        let expectations = met.chain(missed).chain(skipped).map(|(id, status)| {
+            let timing = self.timings.get(&id).cloned().unwrap_or_default();
+            let lapses = self.lapses.get(&id).cloned().unwrap_or_default();
+            (id, Checked { status, timing, lapses })
+        });
+        RunResults {
+            effective: self.effective.clone(),
+            reasons: self.reasons.clone(),
+            expectations: expectations.collect(),
+        }
+    }
+
     pub(crate) fn had_effect(&self, step: &ScriptStep) -> bool {
         step.position.is_some_and(|position| self.effective.contains(&position))
     }
 }
 
-/// How long after the preceding fault a condition became true, whether in time or not.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Delay {
-    /// The position of the fault's step.
-    pub(crate) step: usize,
-    pub(crate) time: Duration,
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Timing {
+    /// How long after the fault at each position the condition became true, whether in time or not.
+    pub(crate) delays: BTreeMap<usize, Duration>,
+    /// Whether the condition was false at the ending or, without one, at the end.
+    pub(crate) stays_false: bool,
+}
+
+/// What a campaign counts of one run. It can cross a process boundary.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct RunResults {
+    pub(crate) effective: BTreeSet<usize>,
+    pub(crate) reasons: BTreeMap<usize, String>,
+    pub(crate) expectations: Vec<(ExpectId, Checked)>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Checked {
+    pub(crate) status: Status,
+    pub(crate) timing: Timing,
+    pub(crate) lapses: BTreeMap<String, Share>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Status {
+    Met { caveat: Option<String> },
+    Missed,
+    Skipped { why: String },
 }
 
 /// A failed expectation.

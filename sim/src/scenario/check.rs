@@ -27,7 +27,7 @@ use super::{
     step,
 };
 
-use self::surroundings::{delays, disks, network};
+use self::surroundings::{check_intervals, delays, disks, network};
 
 mod herds;
 mod surroundings;
@@ -91,6 +91,10 @@ pub(super) fn parse_with(
     let checker = Checker::new(&file).map_err(diagnostic)?;
     let log = checker.log(file.log).map_err(diagnostic)?;
     let upkeep = checker.upkeep(&log).map_err(diagnostic)?;
+    if found >= 8 {
+        let mut configs = file.member.iter().map(|it| &it.config).chain([&file.config]);
+        configs.try_for_each(check_intervals).map_err(diagnostic)?;
+    }
     let defaults = if found < 7 { Config::default() } else { upkeep.default_config() };
     let mut scenario = Script {
         name: path.file_stem().unwrap_or_default().to_string_lossy().into_owned(),

@@ -73,6 +73,56 @@ pub(crate) enum ClientAction {
     ClockBack,
 }
 
+/// What a client must use for some faults to change anything.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Exposure {
+    OtherClients,
+    OldConnection,
+    Quota,
+    FallibleCalls,
+    WallClock,
+}
+
+impl ClientAction {
+    /// `None` for a fault that hits any running client.
+    pub(crate) fn exposure(self) -> Option<Exposure> {
+        match self {
+            Self::Pause
+            | Self::Kill
+            | Self::CutOff
+            | Self::Delay
+            | Self::Overtake
+            | Self::Stall
+            | Self::Stop
+            | Self::Disconnect => None,
+            Self::Partition => Some(Exposure::OtherClients),
+            Self::HalfOpen => Some(Exposure::OldConnection),
+            Self::Quota => Some(Exposure::Quota),
+            Self::FailCalls | Self::LoseResponses | Self::HangCalls => {
+                Some(Exposure::FallibleCalls)
+            }
+            Self::ClockForward | Self::ClockBack => Some(Exposure::WallClock),
+        }
+    }
+}
+
+impl Exposure {
+    /// Why the fault had no effect.
+    pub(crate) fn lack(self) -> &'static str {
+        match self {
+            Self::OtherClients => {
+                "the client exchanged nothing with other clients; `cut-off` separates it from the members"
+            }
+            Self::OldConnection => {
+                "the client used no connection from before; it has one to a member only on raft"
+            }
+            Self::Quota => "the client sent no grant, attach or claim meanwhile",
+            Self::FallibleCalls => "the client made no `try_call` meanwhile",
+            Self::WallClock => "the client did not call `system_time` meanwhile",
+        }
+    }
+}
+
 /// A point after which a client acts on possibly stale information.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]

@@ -59,7 +59,9 @@ pub(crate) enum LockHolders {
 }
 
 /// Identifies an expectation, or the `answer` of a step, by its position in the file.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, serde::Serialize, serde::Deserialize,
+)]
 pub(crate) enum ExpectId {
     Answer(usize),
     Expect(usize),

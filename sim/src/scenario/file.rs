@@ -9,7 +9,7 @@ use strum::VariantNames;
 use toml::Spanned;
 
 use super::part::PartName;
-use super::span::Span;
+use super::span::{Span, SpanOrOff};
 use super::step::Step;
 
 /// The fields that all schema versions share.
@@ -82,8 +82,8 @@ fn one() -> Spanned<i64> {
 pub(super) struct Config {
     pub(super) min_ttl: Option<Span>,
     pub(super) revoke_rate: Option<NonZeroU32>,
-    pub(super) retry_interval: Option<Span>,
-    pub(super) checkpoint_interval: Option<Span>,
+    pub(super) retry_interval: Option<Spanned<Span>>,
+    pub(super) checkpoint_interval: Option<Spanned<SpanOrOff>>,
     pub(super) extend: Option<Span>,
     pub(super) request_timeout: Option<Span>,
     #[serde(rename = "subscriber_timeout", alias = "subscriber_patience")]

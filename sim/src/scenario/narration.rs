@@ -7,7 +7,7 @@ use lessor::{Request, Ttl};
 use super::operation::{Activity, Disruption, Operation, Procedure, Rebuild, Workload};
 use super::recipe::DEFAULT_TTL;
 use super::trigger::{RoleFilter, TriggerSpec};
-use super::{Instruction, Need, PartName, Script, Span, write};
+use super::{Fault, Instruction, Need, PartName, Script, Span, write};
 
 impl Script {
     /// Returns the first line of the trace. Only the run shows whether a custom host uses the log and the store.
@@ -53,16 +53,55 @@ impl Script {
     /// Says which clients renew leases, because whether a session survives depends on them.
     pub(crate) fn describe_clients(&self) -> Option<String> {
         let herds = self.herds.iter().filter_map(|herd| {
-            Some(format!("{} is {}", herd.name.escape_debug(), herd.describe_client()?))
+            let may_be_plain = herd.keep_alive && self.host != PartName::DRIVER;
+            let otherwise =
+                if may_be_plain { ", or plain renews if the host has none" } else { "" };
+            Some(format!("{} is {}{otherwise}", herd.name.escape_debug(), herd.describe_client()?))
         });
         let recipes = self.has_recipes().then(|| "recipes use lessor's own client".to_owned());
         herds.chain(recipes).reduce(|all, next| format!("{all}; {next}"))
     }
 
-    /// Says so if the `min_ttl` that follows from the election timeout raises a TTL of the scenario.
+    /// Names the intervals of 0, which only older schemas allow.
+    pub(crate) fn describe_raised_intervals(&self) -> BTreeSet<String> {
+        let configs = self.config.own.values().chain([&self.config.all]);
+        let intervals = configs.flat_map(|it| {
+            [("retry_interval", it.retry_interval), ("checkpoint_interval", it.checkpoint_interval)]
+        });
+        let zero = intervals.filter(|(_, interval)| interval.is_zero());
+        zero.map(|(key, _)| format!("a `{key}` of 0s is raised to 1ms")).collect()
+    }
+
+    /// Names the faults of clients' traffic that miss a herd's renews.
+    pub(crate) fn describe_spared_herds(&self) -> BTreeSet<String> {
+        let mut notes = BTreeSet::new();
+        for action in self.steps.iter().map(|step| &step.action) {
+            let drops = matches!(
+                action.fault(),
+                Some(Fault::LoseRequests { .. } | Fault::LoseAnswers { .. })
+            );
+            let hits_sockets = matches!(
+                action.operation().map(|it| &it.what),
+                Some(Activity::Fault(
+                    Disruption::Refuse {} | Disruption::Reset {} | Disruption::Throttle { .. }
+                ))
+            );
+            for herd in self.herds.iter().filter(|it| {
+                hits_sockets || drops && it.keep_alive && self.host == PartName::DRIVER
+            }) {
+                let name = herd.name.escape_debug();
+                notes.extend(herd.describe_client().map(|client| {
+                    format!("`{}` does not hit the renews of {name} on their way to a member, since it is {client}", action.name())
+                }));
+            }
+        }
+        notes
+    }
+
+    /// Says so if a member's `min_ttl` can raise a TTL of the scenario.
     pub(crate) fn describe_raised_ttl(&self) -> Option<String> {
-        let timeout = Span(self.highest().upkeep.election_timeout?);
-        let min_ttl = self.highest().upkeep.default_config().min_ttl;
+        let Self { config, upkeep, .. } = self.highest();
+        let min_ttl = config.slowest().min_ttl;
         let mut ttls = Vec::from_iter(self.herds.iter().map(|herd| herd.ttl));
         let mut clients = BTreeSet::new();
         for action in self.steps.iter().map(|step| &step.action) {
@@ -77,12 +116,14 @@ impl Script {
                 ttls.extend(recipe.ttl.map(|ttl| ttl.0).or(default).map(Ttl::from));
             }
         }
-        let least = ttls
-            .into_iter()
-            .min()
-            .filter(|it| *it < min_ttl && self.highest().config.all.min_ttl == min_ttl)?;
+        let least = ttls.into_iter().min().filter(|it| *it < min_ttl)?;
+        let timeout =
+            upkeep.election_timeout.filter(|_| upkeep.default_config().min_ttl == min_ttl);
+        let origin = timeout.map_or("of [config]".to_owned(), |it| {
+            format!("for an election timeout of {}, as in etcd", Span(it))
+        });
         Some(format!(
-            "a TTL of {} is raised to {}, the `min_ttl` for an election timeout of {timeout}, as in etcd",
+            "a TTL of {} is raised to {}, the `min_ttl` {origin}",
             Span(least.as_duration()),
             Span(min_ttl.as_duration())
         ))

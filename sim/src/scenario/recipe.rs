@@ -96,6 +96,14 @@ pub(crate) fn resized(text: &str, len: Option<u16>) -> Vec<u8> {
     bytes
 }
 
+impl Workload {
+    /// Whether the built-in clients wait for a watch in this operation.
+    pub(crate) fn watches(&self) -> bool {
+        let Self::Recipe(recipe) = self else { return *self == Self::Recipes {} };
+        !matches!(recipe.op, Op::Open | Op::Close | Op::Stop | Op::TryLock)
+    }
+}
+
 impl Script {
     /// When the built-in clients stop holding, observing and watching.
     pub(crate) fn recipes_end(&self) -> Duration {

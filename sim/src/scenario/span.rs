@@ -55,6 +55,26 @@ impl<'de> Deserialize<'de> for Span {
     }
 }
 
+/// A duration, or `"off"` for [`Duration::MAX`].
+#[derive(Clone, Copy)]
+pub(super) struct SpanOrOff(pub(super) Duration);
+
+impl fmt::Display for SpanOrOff {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.0 == Duration::MAX { f.write_str("off") } else { Span(self.0).fmt(f) }
+    }
+}
+
+impl<'de> Deserialize<'de> for SpanOrOff {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let text = String::deserialize(deserializer)?;
+        let span = if text == "off" { Some(Duration::MAX) } else { parse(&text) };
+        let expected = format!("\"off\", or {FORM}");
+        span.map(Self)
+            .ok_or_else(|| de::Error::invalid_value(de::Unexpected::Str(&text), &&*expected))
+    }
+}
+
 /// A signed duration: `"5s"` forward, `"-5s"` back.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Signed {

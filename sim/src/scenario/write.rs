@@ -12,7 +12,7 @@ use super::variables::Variables;
 use crate::model::text;
 
 use super::check::{DELAYS, default_offset};
-use super::span::Span;
+use super::span::{Span, SpanOrOff};
 use super::{
     AnswerKind, Clocks, Condition, Disks, Ending, Instruction, LockHolders, MemberClock,
     NetworkSettings, Origin, PartName, Policy, SCHEMA, Script, ScriptExpect, ScriptHerd,
@@ -126,11 +126,21 @@ fn table(text: &mut String, header: &str, fields: &Fields) {
 
 /// The settings that differ from `default`.
 fn config(config: &Config, default: &Config) -> Fields {
+    // The engine takes 0 as 1 ms, and the schema refuses it.
+    let interval = |it: Duration| quoted(&SpanOrOff(it.max(Duration::from_millis(1))).to_string());
     Fields::default()
         .span_unless("min_ttl", config.min_ttl.as_duration(), default.min_ttl.as_duration())
         .field_unless("revoke_rate", config.revoke_rate, &default.revoke_rate)
-        .span_unless("retry_interval", config.retry_interval, default.retry_interval)
-        .span_unless("checkpoint_interval", config.checkpoint_interval, default.checkpoint_interval)
+        .field_unless(
+            "retry_interval",
+            interval(config.retry_interval),
+            &interval(default.retry_interval),
+        )
+        .field_unless(
+            "checkpoint_interval",
+            interval(config.checkpoint_interval),
+            &interval(default.checkpoint_interval),
+        )
         .span_unless("extend", config.extend, default.extend)
         .span_unless("request_timeout", config.request_timeout, default.request_timeout)
         .span_unless("subscriber_timeout", config.subscriber_patience, default.subscriber_patience)

@@ -104,7 +104,8 @@ impl Runner {
         let texts = Vec::from_iter(gaps.iter().map(|(client, Gap { kind, text })| {
             format!("{RUN}: client {client:?} {text}. To accept this, add `.leave_out([{kind:?}])`")
         }));
-        if self.denial == Denial::All && !gaps.is_empty() {
+        let least = if self.tests_nothing(outcome) { Denial::Certain } else { Denial::All };
+        if self.denial >= least && !gaps.is_empty() {
             let evidence = self.explanation(scenario, outcome)?.evidence;
             let failure = Failure::other(format!("{}\n\n{evidence}", texts.join("\n")));
             return Err(Failure { invariant: Some(gaps[0].1.kind.clone()), ..failure });
@@ -113,11 +114,25 @@ impl Runner {
         Ok(())
     }
 
+    /// Whether no client reaches the members, or all return right after a spawn and no invariant sees their work.
+    fn tests_nothing(&self, outcome: &Outcome) -> bool {
+        let clients = || self.deployed.clients.iter();
+        let returns_at_once = |life: &Life| {
+            life.abandoned_task.is_some()
+                && life.returned_at.is_some_and(|at| at < life.last_start + START_UP)
+        };
+        clients().all(|client| !self.reaches(outcome, client, &[Request, Renew]))
+            || self.is_exercised.is_none()
+                && clients().all(|it| outcome.summary.lives.get(it).is_some_and(returns_at_once))
+    }
+
+    /// The survey counts too, because a client with a connection in a static works only in the first run.
+    fn reaches(&self, outcome: &Outcome, client: &str, windows: &[ClientWindow]) -> bool {
+        self.windows().into_iter().chain(&outcome.survey).any(|it| it.has_seen(client, windows))
+    }
+
     fn gap(&self, scenario: &Script, outcome: &Outcome, client: &str) -> Option<Gap> {
-        // The survey counts too, because a client with a connection in a static works only in the first run.
-        let surveys = || self.windows().into_iter().chain(&outcome.survey);
-        let reaches =
-            |client, windows: &[ClientWindow]| surveys().any(|it| it.has_seen(client, windows));
+        let reaches = |client, windows: &[ClientWindow]| self.reaches(outcome, client, windows);
         let is_idle = |client| !reaches(client, &[Request, Renew]);
         let gap = |kind: &str, text| Some(Gap { kind: kind.to_owned(), text });
         let Life {

@@ -16,6 +16,7 @@ use crate::model::harness::Record;
 use crate::record::breakpoint::{Breakpoint, Stop};
 use crate::record::events::Detail;
 use crate::record::evidence::Evidence;
+use crate::record::fulfilment::RunResults;
 use crate::record::idle_faults::IdleFaults;
 use crate::record::picture::timeline;
 use crate::record::report::{Report, Verdict};
@@ -60,6 +61,8 @@ pub(super) struct Outcome {
     pub(super) property: Option<(String, String)>,
     pub(super) hash: String,
     pub(super) idle_faults: IdleFaults,
+    pub(super) is_vacuous: bool,
+    pub(super) results: RunResults,
     /// When a safety property was violated.
     pub(super) violated_at: Option<Duration>,
     /// The time, kind and text of each line of the trace.
@@ -167,6 +170,8 @@ impl Executor {
                 .map(|it| (it.finding.id.into(), it.finding.title.into())),
             hash: report.trace.hash(),
             idle_faults: IdleFaults::of(&report),
+            is_vacuous: report.verdict() == Verdict::Vacuous,
+            results: report.trace.fulfilment.results(),
             violated_at: (report.verdict() == Verdict::Safety).then(|| report.failed_at()),
             lines: lines.map(|it| (it.at, it.kind.to_owned(), shortened(&it.words, 400))).collect(),
             focus: Focus(all, leases, members),

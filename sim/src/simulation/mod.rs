@@ -32,6 +32,7 @@ mod job;
 mod liveness;
 mod reporting;
 mod runner;
+mod script;
 mod search;
 #[cfg(tokio_unstable)]
 mod self_test;
@@ -60,6 +61,7 @@ pub struct Simulation<S> {
     denial: Denial,
     log_filter: Option<String>,
     mode: Mode,
+    script: Option<Script>,
 }
 
 impl<S: Debug + Send + 'static> Simulation<S> {
@@ -83,6 +85,7 @@ impl<S: Debug + Send + 'static> Simulation<S> {
             denial: Denial::None,
             log_filter: None,
             mode: Mode::Application,
+            script: None,
         }
     }
 
@@ -107,6 +110,15 @@ impl<S: Debug + Send + 'static> Simulation<S> {
     /// Lengthens the fault-free end of each run, for clients that recover slowly by design. The default is zero.
     pub fn overtime(self, overtime: Duration) -> Self {
         Self { overtime, ..self }
+    }
+
+    /// Runs the steps and expectations of a scenario file on each seed, in place of the drawn faults, and prints the
+    /// summary of `fuzz FILE`. The file decides the members, their settings and the duration. A failing seed is saved
+    /// whole, because without its steps it would ask another question.
+    ///
+    /// The test also fails if an expectation is missed or never checked, or if a step never takes effect.
+    pub fn script(self, script: Script) -> Self {
+        Self { script: Some(script), ..self }
     }
 
     /// The seeds to run. The default is `0..100`, and the environment variable `LESSOR_SIM_SEEDS` overrides this
@@ -158,7 +170,8 @@ impl<S: Debug + Send + 'static> Simulation<S> {
     }
 
     /// Fails the test at a warning about a stuck client, and shrinks its seed. Only the simulations of `lessor-etcd-sim`
-    /// have such warnings. A warning that a correct program can cause too is only printed.
+    /// have such warnings. A warning that a correct program can cause too is only printed. The test also fails if no
+    /// client reaches the members, or if all return right after a spawn.
     pub fn deny_warnings(self) -> Self {
         Self { denial: self.denial.max(Denial::Certain), ..self }
     }
@@ -452,12 +465,13 @@ impl<S: Debug + Send + 'static> Simulation<S> {
             denial: self.denial,
             warnings: self.warnings,
             surveyed: None,
+            question: None,
             invocation,
             is_exercised,
             situations,
             totals: std::sync::Mutex::default(),
         }
-        .run()
+        .run(self.script.as_ref())
     }
 
     fn with_condition(

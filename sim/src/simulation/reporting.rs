@@ -12,6 +12,7 @@ use super::job::{Explanation, Job, Outcome};
 use super::runner::{CHECK, Mode, Runner, warn};
 use crate::campaign::shrink::{Budget, shrink_script};
 use crate::generate::kind_of;
+use crate::record::fulfilment::Status;
 use crate::scenario::operation::Workload;
 use crate::scenario::{Instruction, Script};
 use crate::stopwatch;
@@ -57,6 +58,15 @@ impl Runner {
                 self.explain(scenario, outcome, Ok(file.to_owned()), None)?,
             )));
         }
+        if outcome.is_vacuous {
+            let text = format!("vacuous: {}: {}", file.display(), outcome.finding);
+            return Ok(Some(("vacuous".to_owned(), Failure::other(text))));
+        }
+        for (_, checked) in &outcome.results.expectations {
+            if let Status::Met { caveat: Some(why) } | Status::Skipped { why } = &checked.status {
+                warn(&format!("{}: an expectation shows nothing, since {why}", file.display()));
+            }
+        }
         for warning in &self.lasting(scenario, &outcome.summary.warnings)? {
             if self.denies(warning) {
                 return Ok(Some((
@@ -81,6 +91,9 @@ impl Runner {
         job: &Job,
         is_same: &(dyn Fn(&Outcome) -> bool + Sync),
     ) -> (Script, bool) {
+        if self.question.is_some() {
+            return (original.clone(), true);
+        }
         let fails = |candidate: &Script, cancelled: &Arc<AtomicBool>| {
             let mut rest =
                 Script { steps: original.steps.clone(), seed: original.seed, ..candidate.clone() };

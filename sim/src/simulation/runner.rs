@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
-use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -12,6 +11,7 @@ use super::invocation::Invocation;
 use super::isolation::Isolation;
 use super::job::{Checks, Executor, Job, Outcome};
 use super::liveness::Denial;
+use super::script::Question;
 use crate::generate::{Deployed, Plan, Survey};
 use crate::model::harness::Record;
 use crate::scenario::Script;
@@ -42,6 +42,7 @@ pub(super) struct Runner {
     pub(super) warnings: &'static [&'static str],
     /// The outcome of the survey run, which finds the windows that faults aim at.
     pub(super) surveyed: Option<Outcome>,
+    pub(super) question: Option<Question>,
     pub(super) invocation: Invocation,
     /// Set once a client uses the state, if there are invariants.
     pub(super) is_exercised: Option<Arc<AtomicBool>>,
@@ -89,7 +90,10 @@ impl Totals {
 }
 
 impl Runner {
-    pub(super) fn run(mut self) -> Result<(), Failure> {
+    pub(super) fn run(mut self, script: Option<&Script>) -> Result<(), Failure> {
+        if let Some(script) = script {
+            self.ask(script).map_err(Failure::other)?;
+        }
         if let Some(at) = self.invocation.breakpoint.take() {
             self.survey()?;
             let scenario = match self.invocation.seeds.clone().next() {
@@ -102,7 +106,8 @@ impl Runner {
         let mut failed_baseline = None;
         if failures.is_empty() || self.keeps_going {
             self.survey()?;
-            failed_baseline = self.judge_baseline(&mut failures)?;
+            // The conditions of a test with a script may rely on its steps.
+            failed_baseline = self.judge_baseline(&mut failures)?.filter(|_| script.is_none());
         }
         if failures.is_empty() || self.keeps_going {
             self.search(&mut failures)?;
@@ -111,7 +116,9 @@ impl Runner {
         if let Some(scenario) = failed_baseline {
             self.report_baseline(&scenario, &mut failures)?;
         }
+        let answered = self.question.as_ref().map_or(Ok(()), Question::conclude);
         Failure::combine(failures.into_iter().map(|(_, failure)| failure).collect())?;
+        answered?;
         self.check_static_connections()?;
         self.check_vacuity()?;
         let Invocation { files, seeds, .. } = &self.invocation;
@@ -195,7 +202,9 @@ impl Runner {
             again.summary.connected.extend(connected.into_iter().flatten());
             self.surveyed = Some(again);
         }
-        if let Some(shortest) = ttls.first().filter(|ttl| !self.deployed.outlasts(**ttl)) {
+        if let Some(shortest) = ttls.first().filter(|ttl| !self.deployed.outlasts(**ttl))
+            && self.question.is_none()
+        {
             let seconds = shortest.saturating_mul(TTLS_PER_RUN).as_secs();
             warn(&format!(
                 "no fault outlasts a TTL of {shortest:?}, so no lease expires. Use a shorter TTL in the test, or add \
@@ -222,6 +231,9 @@ impl Runner {
     }
 
     pub(super) fn scenario(&self, seed: u64) -> Script {
+        if let Some(question) = &self.question {
+            return self.scenario_of(question, seed);
+        }
         let mut scenario = match self.mode {
             Mode::Application => {
                 self.deployed.targeted(seed, self.windows().expect("it precedes the seeds"))
@@ -231,29 +243,6 @@ impl Runner {
         };
         scenario.duration += self.overtime;
         scenario
-    }
-
-    fn load(&self, file: &Path) -> Result<Script, String> {
-        let mut scenario = Script::from_file(file).map_err(|error| error.to_string())?.drawn();
-        self.executor
-            .testbed
-            .validate_script(&scenario)
-            .map_err(|error| format!("{}: {error}", file.display()))?;
-        for name in scenario.steps.iter().filter_map(|step| step.action.operation()?.what.client())
-        {
-            if !self.deployed.clients.contains(name) {
-                let file = file.display();
-                let clients = &self.deployed.clients;
-                return Err(format!(
-                    "{file} names the client {name:?}, but the test has {clients:?}; edit or delete it"
-                ));
-            }
-        }
-        if let (Some(ending), Mode::Application) = (&scenario.ending, self.mode) {
-            // The test may have added overtime since the file was saved.
-            scenario.duration = scenario.duration.max(ending.at * 3 / 2 + self.overtime);
-        }
-        Ok(scenario)
     }
 
     /// Runs a scenario, and runs it again if `verifies` is set or it fails, to detect nondeterminism. In a test of an

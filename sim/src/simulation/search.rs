@@ -73,6 +73,9 @@ impl Runner {
     fn run_seed(&self, seed: u64, verifies: bool) -> SeedResult {
         let scenario = self.scenario(seed);
         let outcome = self.check(&scenario, verifies)?;
+        if let Some(question) = &self.question {
+            question.count(&outcome);
+        }
         let mut warnings = Vec::new();
         if self.keeps_going || !outcome.has_failed() {
             let is_new =
@@ -84,7 +87,9 @@ impl Runner {
     }
 
     fn take_result(&self, search: &mut Search, seed: u64, result: SeedResult) {
-        if !result.as_ref().is_ok_and(|(failed, _)| failed.is_none() || self.keeps_going) {
+        // A script's summary counts all seeds.
+        let runs_all = self.keeps_going || self.question.is_some();
+        if !result.as_ref().is_ok_and(|(failed, _)| failed.is_none() || runs_all) {
             search.end = search.end.min(seed + 1);
         }
         search.waiting.insert(seed, result);
@@ -103,7 +108,7 @@ impl Runner {
                 search.denied.extend(self.denies(&warning).then_some((seed, warning)));
             }
             // A violated invariant says more than a warning, so a test with invariants goes on.
-            if !search.denied.is_empty() && !self.keeps_going && self.is_exercised.is_none() {
+            if !search.denied.is_empty() && !runs_all && self.is_exercised.is_none() {
                 search.end = search.end.min(search.next.saturating_add(LOOK_AHEAD));
             }
         }

@@ -61,7 +61,7 @@ impl World {
         let machines = &self.machines;
         let parts = self.parts();
         // Until a member serves, its host may yet take the testbed's log and store.
-        let has_served = machines.ids().any(|member| machines.process(member).has_served());
+        let has_served = machines.has_served();
         match *fault {
             // Only the testbed's log can refill a store, and a host's own store need not be on that disk.
             Fault::Rot { .. }

@@ -10,6 +10,11 @@ use crate::fault::{Context, EditStore, Effect, Flap, Injector, Load, Registry, R
 use crate::scenario::operation::{Activity, Disruption, Impaired, Operation, Procedure, Workload};
 use crate::scenario::{Fault, Injection, Instruction, Span};
 
+pub(super) const LOCKS_NEED_HANDLE: &str =
+    "locks, elections and watches need a `Handle`, but the host uses `serve_with`";
+/// How often a lock's step looks whether a custom host has begun to serve.
+const START_POLL_INTERVAL: Duration = Duration::from_millis(1);
+
 enum Started {
     /// The operation is complete. The flag says whether it had an effect.
     Done(bool),
@@ -35,7 +40,23 @@ impl World {
 
     pub(super) fn start_operation(&mut self, step: usize, operation: &Operation) {
         let Operation { member, span, ref what } = *operation;
+        let workload = if let Activity::Client(workload) = what { Some(workload) } else { None };
+        // Only a member that serves shows whether its host has a handle.
+        if self.parts().is_host_custom
+            && workload.is_some_and(Workload::watches)
+            && !self.machines.has_served()
+        {
+            self.agenda.plan(self.now() + START_POLL_INTERVAL, Due::Step(step));
+            return;
+        }
         self.faults.outcomes.begin(self.run.now(), step, Some(what.name()), 1);
+        if self.lacks_handle_for(workload) {
+            return self.faults.outcomes.require_because(
+                step,
+                &self.steps.no_effect(step),
+                LOCKS_NEED_HANDLE,
+            );
+        }
         let applies = self.allows_faults() && self.scenario.offers(what.needs());
         if let Some((kind, words)) = operation.narrate().filter(|_| applies) {
             let role = what.has_member().then(|| self.with_role(member));
@@ -56,6 +77,10 @@ impl World {
             Started::Waiting => {}
         }
         what.impairs().into_iter().for_each(|impaired| self.impair_at(member, impaired));
+    }
+
+    pub(super) fn lacks_handle_for(&self, workload: Option<&Workload>) -> bool {
+        !self.parts().has_handle && workload.is_some_and(Workload::watches)
     }
 
     fn start_workload(&mut self, member: MemberId, workload: Workload) -> Started {
@@ -144,6 +169,11 @@ impl World {
             lasting => {
                 if lasting == (Disruption::LoseLock {}) {
                     self.lose_lock(member, self.end_of(span));
+                }
+                if let Disruption::Descriptors { .. } = lasting {
+                    self.faults
+                        .outcomes
+                        .explain(step, "the member never had that many connections");
                 }
                 self.machines.storage_mut(member).take_written();
                 self.deployment.impose(step, member, lasting, self.end_of(span));

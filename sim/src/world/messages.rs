@@ -14,6 +14,7 @@ use crate::env::consensus::Consensus;
 use crate::env::packet::{Content, Packet};
 use crate::judge::health::Part;
 use crate::judge::{ClusterEvent, Disturbance, Kind};
+use crate::scenario::client_fault::Exposure;
 use crate::scenario::{Fault, PartName};
 
 impl World {
@@ -141,6 +142,7 @@ impl World {
 
     /// The round-trip time of a connection attempt, if it gets a response.
     pub(crate) fn send_syn(&mut self, from: Endpoint, to: Endpoint) -> Option<Duration> {
+        self.expose_link(from, to);
         let round_trip = match from.member().zip(to.member()) {
             Some((from, to)) => {
                 self.faults.count_hit(|fault| fault.blocks(from, to));
@@ -236,6 +238,9 @@ impl World {
                 Some((from, to)) => self.is_dead(to) && from != to,
                 None => self.clients.is_half_open(pipe),
             };
+            if is_silent && pipe.next_arrival().is_some() {
+                self.expose(&[from, to], Exposure::OldConnection);
+            }
             match pipe.next_arrival().filter(|_| !is_silent) {
                 Some(at) if at <= self.now() => {}
                 later => return Readable::Pending(later),

@@ -91,13 +91,11 @@ impl World {
         self.meets(member, &Disruption::FullSpool {})
     }
 
-    /// The most connections that a member can have open, as it accepts one.
-    pub(crate) fn descriptor_limit(&mut self, member: MemberId) -> usize {
-        let limit = |it: &Disruption| {
-            let Disruption::Descriptors { limit } = it else { return None };
-            Some(*limit)
-        };
-        self.meet_conditions(member, limit).min().unwrap_or(usize::MAX)
+    /// Whether a member lacks the descriptors to have this many connections open.
+    pub(crate) fn lacks_descriptors(&mut self, member: MemberId, wanted: usize) -> bool {
+        let is_exceeded =
+            |it: &_| matches!(it, Disruption::Descriptors { limit } if wanted > *limit);
+        self.meet_conditions(member, |it| is_exceeded(it).then_some(())).next().is_some()
     }
 
     /// A member's bandwidth, in bytes per second for each connection.

@@ -1,21 +1,19 @@
 //! The report of a run: violations, unmet expectations, and what could not be checked.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
 use lessor::LeaseId;
 use strum::VariantArray as _;
 
 use super::World;
-use super::parts::expectations::Stage;
 use crate::compat;
 use crate::judge::parts::Sight;
 use crate::judge::{HISTORY_PROPERTIES, Property, registry};
 use crate::record::coverage::{MARK_NEEDS, MARKS};
-use crate::record::fulfilment::{Delay, Fulfilment};
 use crate::record::report::Report;
 use crate::scenario::operation::{Activity, DisruptionKind};
-use crate::scenario::{ExpectId, FaultKind, Need};
+use crate::scenario::{FaultKind, Need};
 
 impl World {
     pub(crate) fn report(&self) -> Report {
@@ -39,27 +37,12 @@ impl World {
         );
         report.hidden = self.hidden(&report);
         report.trace.fulfilment.effective = self.effective_steps();
-        report.trace.fulfilment.delays = self.delays(&report.trace.fulfilment);
-        report
-    }
-
-    /// For each condition that became true after a fault, how long that took.
-    fn delays(&self, fulfilment: &Fulfilment) -> BTreeMap<ExpectId, Delay> {
-        let faults = || {
-            self.faults.outcomes.iter().filter_map(|outcome| {
-                let step = self.scenario.steps.get(outcome.step)?;
-                let counts = step.action.is_harmful() && fulfilment.had_effect(step);
-                counts.then_some((outcome.began, step.position?))
-            })
-        };
-        let timed =
-            self.expectations.all().iter().filter(|it| it.is_timed && it.stage == Stage::Done);
-        let delays = timed.filter_map(|tracked| {
-            let since = tracked.true_since.filter(|_| tracked.was_false)?;
-            let (began, step) = faults().filter(|(began, _)| *began <= since).max()?;
-            Some((tracked.expect.id(), Delay { step, time: since - began }))
+        report.trace.fulfilment.timings = self.timings(&report.trace.fulfilment);
+        let reasons = self.faults.outcomes.reasons().filter_map(|(step, why)| {
+            Some((self.scenario.steps.get(step)?.position?, why.to_owned()))
         });
-        delays.collect()
+        report.trace.fulfilment.reasons = reasons.collect();
+        report
     }
 
     /// The positions of the steps that had an effect.

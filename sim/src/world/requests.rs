@@ -7,12 +7,13 @@ use lessor::{Instant, LeaseOrder, MemberId, Request, RequestError, Response};
 
 use super::parts::agenda::Due;
 use super::parts::calls::{Call, Caller, Origin, Route};
+use super::parts::herds::Deadline;
 use super::{HostAction, World};
 use crate::env::lessee;
 use crate::env::lessee::Whom;
 use crate::judge::{GuardNews, Kind};
 use crate::model::clock::Clock;
-use crate::scenario::FaultKind;
+use crate::scenario::{AnswerKind, FaultKind};
 
 impl World {
     /// Sends a request to a member, by default to the leader.
@@ -72,6 +73,9 @@ impl World {
     pub(super) fn run_herd_client(&mut self, number: usize) {
         if self.poll_guard(number) {
             return;
+        }
+        if self.herds.client(number).wants_guard() && !self.parts().has_handle {
+            self.herds.client_mut(number).forgo_guard();
         }
         let Some(request) = self.herds.client(number).ask(self.now()) else { return };
         let client = self.herds.client(number);
@@ -139,6 +143,11 @@ impl World {
             if !is_local(request) {
                 self.expect_log();
             }
+        }
+        if AnswerKind::of(answer) == AnswerKind::NotFound
+            && let Some(lease) = request.lease()
+        {
+            self.lease_is_missed(caller, lease);
         }
         let served = matches!(answer, Ok(_) | Err(RequestError::Refused(_)));
         let (elsewhere, next) = match caller {
@@ -362,13 +371,13 @@ impl World {
         self.herd_clock(client).read(self.now())
     }
 
-    pub(crate) fn guard_started(&mut self, call: u64) {
+    pub(crate) fn guard_started(&mut self, call: u64, deadline: Deadline) {
         // The call may have just timed out.
         let Some(Call { caller, member, .. }) = self.take_call(call) else { return };
         let Caller::Herd(number) = caller else { unreachable!("only a herd requests a guard") };
         self.observers.acknowledge();
         self.herd_client_relies(number, None);
-        let next = self.herds.start_guard(number, call, member);
+        let next = self.herds.start_guard(number, call, member, deadline);
         self.emit_guard_event(Some(member), number, GuardNews::Lives { call }, Some(next.label));
         self.plan_herd_client(number, next.at);
         self.drain_log();
@@ -384,6 +393,9 @@ impl World {
     ) {
         let Some(next) = self.herds.lose_guard(self.now(), number, call, why) else { return };
         self.herd_client_relies(number, Some(deadline));
+        if AnswerKind::of(&Err(why.clone().into())) == AnswerKind::NotFound {
+            self.lease_is_missed(Caller::Herd(number), self.herds.client(number).lease());
+        }
         let outcome = if next.at.is_some() { "guard lost" } else { next.label };
         self.emit_guard_event(None, number, GuardNews::Lost { why }, Some(outcome));
         self.plan_herd_client(number, next.at);

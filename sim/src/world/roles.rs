@@ -10,13 +10,27 @@ use super::parts::roles::{Holders, Vacant};
 use super::parts::steps::Steps;
 use crate::judge::bound::Promise;
 use crate::model::text;
-use crate::scenario::variables::Variables;
+use crate::scenario::trigger::RoleFilter;
+use crate::scenario::variables::{Selector, Variables};
 use crate::scenario::{Ending, Fault, Instruction};
 
 /// How often the world looks for the first primary.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
+pub(super) const ROLES_NEED_TAP: &str =
+    "roles need the tap, or the testbed's log; name the member by its number";
 
 impl World {
+    pub(super) fn shows_roles(&self) -> bool {
+        self.parts().follows_log() || self.scenario.members == 1
+    }
+
+    pub(super) fn why_unresolvable(&self, variables: &Variables) -> Option<&'static str> {
+        let needs_leader =
+            |it: &Selector| matches!(it, Selector::Role(role, _) if *role != RoleFilter::Any);
+        (!self.shows_roles() && variables.members.iter().any(needs_leader))
+            .then_some(ROLES_NEED_TAP)
+    }
+
     /// Replaces the placeholders among `members`, and shows the result in the trace.
     pub(super) fn resolve_members(
         &mut self,
@@ -34,13 +48,18 @@ impl World {
     /// Resolves the members of a step that is due. Returns whether the step can run.
     pub(super) fn resolve_step(&mut self, step: usize) -> bool {
         let Some((variables, mut action)) = self.steps.unresolved(step) else { return true };
-        let resolved = self.resolve_members(&variables, action.all_members_mut());
+        let resolved = match self.why_unresolvable(&variables) {
+            Some(why) => Err(why.to_owned()),
+            None => self
+                .resolve_members(&variables, action.all_members_mut())
+                .map_err(|it| it.to_string()),
+        };
         if let Instruction::Fault(Fault::Partition { side, .. }) = &mut action {
             side.sort_unstable();
             side.dedup();
         }
         let mistake = || action.fault()?.mistake(self.scenario.members);
-        let Some(why) = resolved.err().map(|it| it.to_string()).or_else(mistake) else {
+        let Some(why) = resolved.err().or_else(mistake) else {
             self.steps.set_action(step, action);
             return true;
         };
@@ -53,7 +72,7 @@ impl World {
             name,
             action.fault().map_or(1, Fault::times),
         );
-        self.faults.outcomes.require(step, format!("{}: {why}", self.steps.no_effect(step)));
+        self.faults.outcomes.require_because(step, &self.steps.no_effect(step), &why);
         false
     }
 
@@ -82,8 +101,9 @@ impl World {
                 self.agenda.plan(waited + POLL_INTERVAL, Due::FirstPrimary(waited + POLL_INTERVAL));
                 return;
             }
+            let hint = if self.shows_roles() { "" } else { ", because roles need the tap" };
             let line = format!(
-                "`times_from` had no effect: no primary was seen within {}",
+                "`times_from` had no effect: no primary was seen within {}{hint}",
                 text::span(waited)
             );
             self.faults.outcomes.report_other(line);
@@ -93,6 +113,7 @@ impl World {
         self.scenario.postpone(waited);
         self.steps = Steps::new(&self.scenario);
         self.plan_scenario();
+        self.plan_finish();
     }
 
     /// The member with the role "leader".

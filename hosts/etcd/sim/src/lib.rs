@@ -17,6 +17,7 @@
 use std::fmt::Debug;
 
 use lessor_etcd::with_tables;
+pub use lessor_sim::scenario::Script;
 pub use lessor_sim::{Client, Simulation};
 
 pub use self::channel::Channel;

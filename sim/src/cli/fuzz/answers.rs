@@ -1,139 +1,45 @@
 //! What a campaign says about the steps and expectations of a file, as text and as HTML.
 
-use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use super::Failures;
 use super::page::escaped;
-use crate::campaign::answers::{Answer, Delays, Part, Samples, extremes};
-use crate::campaign::files::{FileTally, StepCount};
-use crate::cli::output::count;
-use crate::record::fulfilment::Share;
+use crate::campaign::answers::{Answer, Samples, extremes};
+use crate::campaign::files::FileTally;
+use crate::campaign::summary::{Summary, seconds};
 
-/// The lines for each step and expectation; without `all`, only for those that fell short in some seed. Saves one seed
-/// that misses each expectation.
+/// Saves one seed that misses each expectation.
 pub(super) fn text(file: &FileTally, failures: &Failures<'_>, all: bool) -> String {
-    let mut lines = steps(file, all);
-    let fell_short = |it: &Answer| it.met < file.tally.seeds.len() || !it.caveats.is_empty();
-    for answer in file.expectations.iter().filter(|it| all || fell_short(it)) {
-        let _ = writeln!(lines, "  {}", result(file, answer));
-        for (sentence, _) in details(file, answer, failures) {
-            let _ = writeln!(lines, "    {}", sentence.replace('\n', "\n      "));
-        }
-    }
-    lines
+    Summary { file, seeds: file.tally.seeds.len(), example: &|it| example(file, failures, it) }
+        .text(all)
 }
 
 pub(super) fn html(title: &str, file: &FileTally, failures: &Failures<'_>) -> String {
+    let summary =
+        Summary { file, seeds: file.tally.seeds.len(), example: &|it| example(file, failures, it) };
     let mut page = format!("<h2>{}</h2>\n", escaped(title));
     for answer in &file.expectations {
         let class = if answer.missed.is_empty() && answer.met > 0 { "met" } else { "missed" };
         let _ = writeln!(
             page,
             "<section class=\"{class}\"><h3>{}</h3>",
-            escaped(&result(file, answer))
+            escaped(&summary.result(answer))
         );
-        for (sentence, samples) in details(file, answer, failures) {
+        for (sentence, samples) in summary.details(answer) {
             let _ =
                 writeln!(page, "<p>{}</p>", escaped(&sentence).to_string().replace('\n', "<br>"));
             page.extend(samples.and_then(|samples| histogram(answer, samples)));
         }
         page += "</section>\n";
     }
-    format!("{page}<pre>{}</pre>\n", escaped(&steps(file, true)))
+    format!("{page}<pre>{}</pre>\n", escaped(&summary.steps(true)))
 }
 
-fn steps(file: &FileTally, all: bool) -> String {
-    let seeds = file.tally.seeds.len();
-    let mut lines = String::from_iter(file.raised_ttl.iter().map(|it| format!("  note: {it}\n")));
-    let has_miss = file.expectations.iter().any(|it| !it.missed.is_empty());
-    if let Some(clients) = file.clients.as_ref().filter(|_| all || has_miss) {
-        let _ = writeln!(lines, "  clients: {clients}");
-    }
-    for StepCount { line, text, effective } in
-        file.steps.iter().filter(|it| all || it.effective < seeds)
-    {
-        let _ = writeln!(lines, "  line {line}: {text} took effect in {effective} of {seeds}");
-    }
-    lines
-}
-
-fn result(file: &FileTally, Answer { line, text, met, missed, caveats, .. }: &Answer) -> String {
-    let seeds = file.tally.seeds.len();
-    let mut result = match missed.len() {
-        0 => format!("line {line}: {text} was met in {met} of {seeds}"),
-        count => format!("line {line}: {text} was missed in {}", Share { count, of: seeds }),
-    };
-    if let unchecked @ 1.. = seeds.saturating_sub(met + missed.len()) {
-        let _ = write!(result, ", and was not checked in {unchecked}");
-    }
-    result.extend(caveats.iter().map(|(caveat, seeds)| format!("; in {seeds}, {caveat}")));
-    result
-}
-
-/// The sentences below an expectation's result, each with the values that it summarises, if any.
-fn details<'a>(
-    file: &'a FileTally,
-    answer: &'a Answer,
-    failures: &Failures<'_>,
-) -> Vec<(String, Option<&'a Samples>)> {
-    let mut details = Vec::new();
-    for Delays { step, least_ms, median_ms, most_ms, slowest_seed, ms_by_seed } in
-        &answer.became_true
-    {
-        let Some(StepCount { line, .. }) = file.steps.get(*step) else { continue };
-        let [least, median, most] = [*least_ms, *median_ms, *most_ms].map(seconds);
-        let some = match ms_by_seed.len() {
-            seeds if seeds == file.tally.seeds.len() => String::new(),
-            seeds => format!(", in {}", count(seeds, "seed", "seeds")),
-        };
-        let sentence = format!(
-            "became true after the fault in line {line}{some}: least {least}, median {median}, most {most} (seed {slowest_seed})"
-        );
-        details.push((sentence, Some(ms_by_seed)));
-    }
-    if let never @ 1.. = answer.never_true()
-        && !details.is_empty()
-    {
-        details.push((
-            format!("was still false at the end in {}", count(never, "seed", "seeds")),
-            None,
-        ));
-    }
-    let total = |shares: &BTreeMap<_, _>| shares.values().fold(Share::default(), Share::plus);
-    if answer.lapses.values().any(|shares| total(shares).count > 0) {
-        let groups = answer.lapses.iter().map(|(group, it)| format!("{} in {group}", total(it)));
-        details.push((format!("clients that lapsed: {}", Vec::from_iter(groups).join(", ")), None));
-    }
-    if !answer.missed.is_empty() {
-        details.extend(by_range(file, answer));
-    }
+fn example(file: &FileTally, failures: &Failures<'_>, answer: &Answer) -> Option<String> {
     let missed = file.tally.seeds.iter().filter(|outcome| answer.missed.contains(&outcome.seed));
-    if let Some(shortest) = missed.min_by_key(|outcome| outcome.events) {
-        failures.save(shortest);
-        details.push((format!("for example in {}", failures.argument(shortest)), None));
-    }
-    details
-}
-
-/// The misses in each part of each range. A range in `at` only varies the schedule, so it is left out.
-fn by_range<'a>(file: &'a FileTally, answer: &Answer) -> Vec<(String, Option<&'a Samples>)> {
-    let mut details = Vec::new();
-    for range in file.ranges.iter().filter(|it| it.key.as_deref() != Some("at")) {
-        let mut lines = format!("by {}:", range.text);
-        for Part { ends_ms, missed, lapsed } in answer.parts(range) {
-            let _ = write!(lines, "\n{}: missed in {missed}", ends_ms.map(seconds).join(" to "));
-            if lapsed.count > 0 {
-                let _ = write!(lines, "; clients that lapsed: {lapsed}");
-            }
-        }
-        details.push((lines, Some(&range.ms_by_seed)));
-    }
-    if !details.is_empty() && answer.met > 0 {
-        let advice = "a part's few seeds can hide a rare miss; to confirm a value, put it in place of its range, and run again";
-        details.push((advice.to_owned(), None));
-    }
-    details
+    let shortest = missed.min_by_key(|outcome| outcome.events)?;
+    failures.save(shortest);
+    Some(failures.argument(shortest))
 }
 
 /// Plots the number of seeds by their value, with the met seeds stacked on the missed ones.
@@ -176,9 +82,4 @@ fn histogram(answer: &Answer, samples: &Samples) -> Option<String> {
         }
     }
     Some(svg + "</svg>\n")
-}
-
-/// Formats milliseconds as a duration that a scenario accepts.
-fn seconds(millis: u64) -> String {
-    format!("{}s", millis as f64 / 1_000.0)
 }

@@ -14,6 +14,7 @@ use crate::cli::input::{find, load};
 use crate::cli::interrupt::Interrupt;
 use crate::cli::output::{INTERRUPTED, NOTHING_RAN, Target, count, print, print_error};
 use crate::cli::progress::Progress;
+use crate::record::report::Report;
 use crate::scenario::{Origin, PartName, Script};
 
 /// Runs the campaign, and returns the exit code.
@@ -38,8 +39,12 @@ pub(super) fn run(
     let failures = Vec::from_iter(scripts.iter().map(|script| Failures::new(tool, Some(script))));
     for ((file, script), failures) in campaign.files.iter_mut().zip(&scripts).zip(&failures) {
         let counts = Mutex::new(&mut *file);
-        let each = |report: &_| {
-            counts.lock().unwrap_or_else(PoisonError::into_inner).count(script, report);
+        let each = |report: &Report| {
+            counts.lock().unwrap_or_else(PoisonError::into_inner).count(
+                script,
+                report.seed,
+                &report.trace.fulfilment.results(),
+            );
         };
         file.tally = search(&plan, failures, &interrupt, &progress, &each);
         file.summarise();
@@ -74,7 +79,7 @@ fn prepare(tool: &Tool, paths: &[PathBuf]) -> Result<(FileCampaign, Vec<Script>)
                 while !names.insert(script.name.clone()) {
                     script.name = format!("{}-{}", script.name, names.len() + 1);
                 }
-                campaign.files.push(FileTally::new(file, &script));
+                campaign.files.push(FileTally::new(file, &script, tool.testbed.notes(&script)));
                 scripts.push(script);
             }
         }

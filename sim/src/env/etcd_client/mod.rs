@@ -90,6 +90,10 @@ impl EtcdClient {
         }
     }
 
+    pub(crate) fn renew_at(&self) -> Duration {
+        self.renew_at
+    }
+
     pub(crate) fn servers(&self) -> Servers {
         self.servers
     }

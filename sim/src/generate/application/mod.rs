@@ -134,6 +134,24 @@ impl Deployed {
         scenario
     }
 
+    /// Moves a user's file to Raft, if the application needs that.
+    pub(crate) fn on_own_log(&self, file: &Script) -> Result<Script, String> {
+        let needs_raft = self.needs_raft() || self.empty.store == PartName::APPLICATION;
+        let log = if needs_raft { &PartName::RAFT } else { &file.log_name };
+        file.moved_to(log).map_err(|why| format!("the test runs on {log}, but {why}"))
+    }
+
+    /// Gives a user's file what the application's own seeds have: its store, forwarding and elections.
+    pub(crate) fn equip(&self, file: &mut Script) {
+        if self.empty.store == PartName::APPLICATION {
+            file.store = PartName::APPLICATION;
+        }
+        file.forwards |= self.has_servers;
+        if file.log_name == PartName::MODELLED {
+            file.upkeep.election_timeout.get_or_insert(Duration::from_secs(1));
+        }
+    }
+
     /// Whether the runs are long enough for a fault that outlasts a lease with this TTL.
     pub(crate) fn outlasts(&self, ttl: Duration) -> bool {
         targeted::can_outlast(self.limits().until, ttl)

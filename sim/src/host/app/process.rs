@@ -305,7 +305,11 @@ impl ExecutorPlatform for Process {
             Milestone::Relies(lease, until) if self.is_alive() => {
                 self.shared.world().client_relies(self.client, lease, until);
             }
+            Milestone::Gone(lease) if self.is_alive() => {
+                self.shared.world().client_misses_lease(self.client, lease);
+            }
             Milestone::Waiting(_)
+            | Milestone::Gone(_)
             | Milestone::Relies(..)
             | Milestone::Left(..)
             | Milestone::Lagged(_) => {}

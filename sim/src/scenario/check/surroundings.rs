@@ -63,13 +63,28 @@ fn config(file: &file::Config, default: &Config) -> Config {
         .clone()
         .with_min_ttl(file.min_ttl.map_or(default.min_ttl, |span| span.0.into()))
         .with_revoke_rate(file.revoke_rate.unwrap_or(default.revoke_rate))
-        .with_retry_interval(or(file.retry_interval, default.retry_interval))
-        .with_checkpoint_interval(or(file.checkpoint_interval, default.checkpoint_interval))
+        .with_retry_interval(
+            file.retry_interval.as_ref().map_or(default.retry_interval, |it| it.get_ref().0),
+        )
+        .with_checkpoint_interval(
+            file.checkpoint_interval
+                .as_ref()
+                .map_or(default.checkpoint_interval, |it| it.get_ref().0),
+        )
         .with_extend(or(file.extend, default.extend))
         .with_request_timeout(or(file.request_timeout, default.request_timeout))
         .with_subscriber_timeout(or(file.subscriber_patience, default.subscriber_patience))
         .with_queue(file.queue.unwrap_or(default.queue))
         .with_chunk_size(file.piece.unwrap_or(default.piece))
+}
+
+/// Refuses the intervals that the engine would raise to 1 ms.
+pub(super) fn check_intervals(file: &file::Config) -> Result<(), Diagnostic> {
+    if let Some(zero) = file.checkpoint_interval.as_ref().filter(|it| it.get_ref().0.is_zero()) {
+        let message = "`checkpoint_interval` is 0s, but must be longer; to do without checkpoints, write \"off\"";
+        return Err(diagnostic(zero.span(), message));
+    }
+    file.retry_interval.iter().try_for_each(|it| positive("retry_interval", it).map(drop))
 }
 
 impl Checker {

@@ -13,9 +13,9 @@ use crate::judge::{ClusterEvent, RecipeEvent, Topic};
 use crate::model::recipe::Outcome;
 use crate::model::text;
 use crate::record::tag::Tag;
-use crate::scenario::PartName;
 use crate::scenario::client_fault::ClientWindow;
 use crate::scenario::recipe::{CLIENTS, Recipe};
+use crate::scenario::{Origin, PartName};
 use crate::world::parts::agenda::{ClientDue, Due};
 use crate::world::parts::calls::Caller;
 use crate::world::parts::guarantees::Renewer;
@@ -29,8 +29,18 @@ impl World {
         for (client, delay) in delays.into_iter().enumerate() {
             self.plan_client(delay, ClientDue::Start(client));
         }
-        let left = self.scenario.duration.saturating_sub(self.now() + Duration::from_millis(2));
-        self.plan_client(left, ClientDue::Finish);
+        match self.scenario.times_from {
+            Origin::Start => self.plan_finish(),
+            Origin::FirstPrimary => _ = self.clients.await_leader(),
+        }
+    }
+
+    /// Schedules the final checks of a user's clients, once the run's duration is known.
+    pub(in crate::world) fn plan_finish(&mut self) {
+        if self.clients.are_of_user() {
+            let left = self.scenario.duration.saturating_sub(self.now() + Duration::from_millis(2));
+            self.plan_client(left, ClientDue::Finish);
+        }
     }
 
     /// How long until the client may run; `None` if it may not run again.
@@ -311,7 +321,12 @@ impl World {
 
     /// Limits how long an operation holds, so that it ends about when the faults do.
     pub(crate) fn limit_hold(&self, hold: Duration) -> Duration {
-        hold.min(self.scenario.recipes_end().saturating_sub(self.now()).max(LATE_HOLD))
+        let mut left = self.scenario.recipes_end().saturating_sub(self.now());
+        if !self.scenario.expects.is_empty() {
+            // An expectation at that very time must not see the release, even from a client with a fast clock.
+            left += left * self.scenario.clocks.bound_ppm / 1_000_000 + LATE_HOLD;
+        }
+        hold.min(left.max(LATE_HOLD))
     }
 
     /// Adds an event to the trace, and then passes it to the checkers.

@@ -9,11 +9,29 @@ use crate::generate::Survey;
 use crate::judge::RecipeEvent;
 use crate::judge::Topic;
 use crate::model::text::name_of_request;
-use crate::scenario::client_fault::{ClientAction, ClientFault, ClientWindow};
+use crate::scenario::client_fault::{ClientAction, ClientFault, ClientWindow, Exposure};
 use crate::world::parts::agenda::ClientDue;
-use crate::world::{ClientTask, World};
+use crate::world::{ClientTask, Endpoint, World};
+
+pub(super) struct Latent {
+    step: usize,
+    client: usize,
+    exposure: Exposure,
+    until: Duration,
+}
 
 impl World {
+    /// Gives an effect to the faults of these machines that hit what they now use.
+    pub(in crate::world) fn expose(&mut self, ends: &[Endpoint], exposure: Exposure) {
+        let now = self.now();
+        let is_hit = |it: &mut Latent| {
+            it.exposure == exposure && now < it.until && ends.contains(&Endpoint::Client(it.client))
+        };
+        for Latent { step, .. } in self.clients.latent.extract_if(.., is_hit) {
+            self.faults.outcomes.record_effect(step);
+        }
+    }
+
     pub(crate) fn client_reaches(&mut self, client: usize, window: ClientWindow) {
         self.client_reaches_in(client, window, None);
     }
@@ -68,6 +86,7 @@ impl World {
             matches!(request, Grant { .. } | GrantOnce { .. } | Attach { .. } | Claim { .. });
         let is_refused = needs_room && self.clients[client].is_over_quota(self.now());
         if is_refused {
+            self.expose(&[Endpoint::Client(client)], Exposure::Quota);
             self.client_note(client, "operation", &format!("{request}: refused by the quota"));
             self.recipe_event(client, &RecipeEvent::OverQuota(request));
         }
@@ -77,8 +96,15 @@ impl World {
     /// Injects a client fault, or arms it if it waits for a window. Returns whether its target client exists.
     pub(in crate::world) fn inject_at_clients(&mut self, step: usize, fault: ClientFault) -> bool {
         self.clients.prepare_recipes(&self.scenario);
-        let Some(client) = self.clients.target_of(&fault) else { return false };
+        let Some(client) = self.clients.target_of(&fault) else {
+            self.faults.outcomes.explain(
+                step,
+                "there is no such client; only those of recipes and applications have faults",
+            );
+            return false;
+        };
         if fault.on.is_some() {
+            self.faults.outcomes.explain(step, "no client reached its window");
             self.clients.armed.push((step, fault));
         } else {
             self.inject_client_fault(step, client, &fault);
@@ -102,22 +128,43 @@ impl World {
             if is_signal {
                 self.clients[client].await_stop();
             }
-            if self.inject_at_client(client, fault) {
-                self.faults.outcomes.fire(self.run.now(), step);
+            match (self.inject_at_client(client, fault), fault.action.exposure()) {
+                (Err(why), _) => self.faults.outcomes.explain(step, why),
+                (Ok(_), None) => self.faults.outcomes.fire(self.run.now(), step),
+                (Ok(until), Some(exposure)) => {
+                    // A connection stays half-open for good.
+                    let until =
+                        if exposure == Exposure::OldConnection { Duration::MAX } else { until };
+                    self.clients.latent.push(Latent { step, client, exposure, until });
+                    self.faults.outcomes.restart(self.run.now(), step);
+                    self.faults.outcomes.require_because(
+                        step,
+                        &self.steps.no_effect(step),
+                        exposure.lack(),
+                    );
+                }
             }
         }
     }
 
-    /// Returns whether the fault has hit the client.
-    pub(super) fn inject_at_client(&mut self, client: usize, fault: &ClientFault) -> bool {
+    /// Returns when the fault ends, or why it has missed the client.
+    pub(super) fn inject_at_client(
+        &mut self,
+        client: usize,
+        fault: &ClientFault,
+    ) -> Result<Duration, &'static str> {
         let healed = self.scenario.ending.as_ref().map_or(Duration::MAX, |ending| ending.at);
         let lasts = fault.lasts.0.min(healed.saturating_sub(self.now()));
         let state = &self.clients[client];
+        if lasts.is_zero() {
+            return Err("it lasts no time before the ending");
+        }
+        if !state.is_up() {
+            return Err("the client was down");
+        }
         // Without a handler a stop would be a kill, which the seeds inject anyway.
-        let is_ignored =
-            fault.action == ClientAction::Stop && state.process() != Process::Stoppable;
-        if lasts.is_zero() || !state.is_up() || is_ignored {
-            return false;
+        if fault.action == ClientAction::Stop && state.process() != Process::Stoppable {
+            return Err("the client does not await `stop_requested`; use `kill`");
         }
         let until = self.now().saturating_add(lasts);
         self.clients[client].inject(self.run.now(), fault, lasts);
@@ -143,7 +190,7 @@ impl World {
             text += &format!(", with a response to {call} in flight");
         }
         self.note_until(client, ("fault", Topic::Fault.into()), &text, Some(until));
-        true
+        Ok(until)
     }
 }
 

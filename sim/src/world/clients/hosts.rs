@@ -23,6 +23,7 @@ impl World {
     }
 
     pub(crate) fn isolate_host(&mut self, host: usize, lasts: Duration) {
-        self.inject_at_client(host, &ClientFault::new(ClientAction::Partition, Span(lasts), None));
+        _ = self
+            .inject_at_client(host, &ClientFault::new(ClientAction::Partition, Span(lasts), None));
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::client::CallFault;
-use crate::scenario::client_fault::ClientWindow;
+use crate::scenario::client_fault::{ClientWindow, Exposure};
 use crate::world::{ClientTask, Endpoint, HostAction, World};
 
 impl World {
@@ -30,11 +30,13 @@ impl World {
     /// Returns the fault, if any, of the fallible call that a client is about to make.
     pub(crate) fn client_tries(&mut self, client: usize, label: &str) -> Option<CallFault> {
         self.client_reaches_in(client, ClientWindow::TryCall, name_of_call(label));
+        self.expose(&[Endpoint::Client(client)], Exposure::FallibleCalls);
         self.clients[client].call_fault(self.now())
     }
 
     /// Returns how many nanoseconds the client's wall clock is ahead of the true time.
     pub(crate) fn client_reads_wall_clock(&mut self, client: usize) -> i64 {
+        self.expose(&[Endpoint::Client(client)], Exposure::WallClock);
         let offset = self.clients[client].wall_clock_offset(self.now());
         self.client_reaches(client, ClientWindow::Clock);
         offset
@@ -63,7 +65,15 @@ impl World {
         } else if let Endpoint::Client(receiver) = to {
             delay = self.clients[receiver].take_response_delay();
         }
+        self.expose_link(from, to);
         delay + self.clients.latency(self.run.now(), from, to)
+    }
+
+    /// A packet crosses a link that may be between two clients.
+    pub(in crate::world) fn expose_link(&mut self, from: Endpoint, to: Endpoint) {
+        if from != to && from.member().or(to.member()).is_none() {
+            self.expose(&[from, to], Exposure::OtherClients);
+        }
     }
 }
 

@@ -51,6 +51,8 @@ pub(crate) struct Clients {
     all: Vec<Client>,
     /// Faults that wait for their window, each with its step.
     armed: Vec<(usize, ClientFault)>,
+    /// Faults that have begun, and have yet to change anything.
+    latent: Vec<faults::Latent>,
     /// Set in the survey run, which records the windows that the clients reach.
     survey: Option<Arc<Mutex<Survey>>>,
     /// Filled at the end of a run.
@@ -285,6 +287,16 @@ impl Clients {
     pub(crate) fn holders_of(&self, lock: &Item) -> Vec<&str> {
         let holders = (0..self.all.len()).filter(|client| self.locks.has_guard(*client, lock));
         holders.map(|client| self.name(client)).collect()
+    }
+
+    /// How many clients hold or await a lock.
+    pub(crate) fn contenders(&self, lock: &Item) -> usize {
+        let waits = |client| self.locks.waits().any(|it| it.client == client && it.lock == lock);
+        (0..self.all.len()).filter(|it| self.locks.has_guard(*it, lock) || waits(*it)).count()
+    }
+
+    pub(crate) fn has_revoked(&self, lease: LeaseId) -> bool {
+        self.revoked.contains(&lease)
     }
 
     pub(crate) fn was_acquired(&self, lock: &Item) -> bool {

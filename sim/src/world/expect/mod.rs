@@ -6,9 +6,11 @@ use std::time::Duration;
 use lessor::{Request, RequestError, Response};
 
 use super::World;
+use super::injectors::LOCKS_NEED_HANDLE;
 use super::parts::calls::Caller;
 use super::parts::expectations::{Availability, Stage};
 use super::parts::roles::Vacant;
+use super::roles::ROLES_NEED_TAP;
 use crate::judge::{Kind, Subject, Topic};
 use crate::model::text;
 use crate::record::fulfilment::{Actual, Miss, Service};
@@ -16,6 +18,7 @@ use crate::scenario::variables::Selector;
 use crate::scenario::{AnswerKind, Condition, ScriptExpect};
 
 mod state;
+mod timing;
 mod wording;
 
 /// A step of the executor takes less, so a longer gap means that every task has run and the state has settled.
@@ -27,6 +30,15 @@ impl World {
         if next > self.now() + IDLE_GAP {
             self.watch_expectations();
         }
+        if let Some(at) = self.leader_stale_at().filter(|at| (self.now()..next).contains(at)) {
+            self.watch_lapses(at);
+            self.run.set_now(at);
+            self.watch_expectations();
+        }
+        self.watch_lapses(next);
+    }
+
+    fn watch_lapses(&mut self, next: Duration) {
         while let Some(at) =
             self.expectations.guarantees.as_mut().and_then(|it| it.poll_lapse(next))
         {
@@ -66,26 +78,24 @@ impl World {
             _ => {}
         }
         let tracked = &mut self.expectations[number];
-        tracked.was_false |= mismatch.is_some();
-        tracked.true_since =
-            mismatch.is_none().then(|| tracked.true_since.unwrap_or(self.run.now()));
+        tracked.observe(self.run.now(), mismatch.is_none());
+        if let (Stage::Due, Condition::Lock(lock, _)) = (tracked.stage, &tracked.expect.condition) {
+            tracked.contenders = tracked.contenders.max(self.clients.contenders(lock));
+        }
     }
 
     /// Checks an expectation at its instant, or begins its period.
     pub(super) fn begin_expectation(&mut self, number: usize) {
         let ScriptExpect { to, mut member, condition, variables, .. } =
             self.expectations[number].expect.clone();
+        if let Some(why) = self.why_unobservable(&condition).or(self.why_unresolvable(&variables)) {
+            return self.skip(number, why);
+        }
         match self.resolve_members(&variables, member.iter_mut().collect()) {
             Ok(()) => {}
             // The step that gives the name had no effect, so there is nothing to compare with.
             Err(why @ Vacant(Selector::Name(_))) => return self.skip(number, &why.to_string()),
             Err(why) => return self.record_result(number, Some(Actual::Absent), why.to_string()),
-        }
-        if condition.reads_store() && !self.parts().follows_members() {
-            return self.skip(
-                number,
-                "only the tap shows a member's store; use a request with an `answer`",
-            );
         }
         self.expectations[number].expect.member = member;
         self.expectations[number].stage = Stage::Due;
@@ -96,6 +106,23 @@ impl World {
             self.end_expectation(number);
         } else {
             self.watch_expectations();
+        }
+    }
+
+    /// Says what a custom host lacks to show a condition.
+    fn why_unobservable(&self, condition: &Condition) -> Option<&'static str> {
+        if condition.reads_store() && !self.parts().follows_members() {
+            Some("only the tap shows a member's store; use a request with an `answer`")
+        } else if matches!(condition, Condition::Primary | Condition::OtherPrimary)
+            && !self.shows_roles()
+        {
+            Some(ROLES_NEED_TAP)
+        } else if matches!(condition, Condition::Lock(..))
+            && self.scenario.steps.iter().any(|it| self.lacks_handle_for(it.action.workload()))
+        {
+            Some(LOCKS_NEED_HANDLE)
+        } else {
+            None
         }
     }
 
@@ -120,7 +147,8 @@ impl World {
     fn skip(&mut self, number: usize, why: &str) {
         let tracked = &mut self.expectations[number];
         tracked.stage = Stage::Done;
-        tracked.true_since = None;
+        tracked.gaps.clear();
+        self.observers.fulfilment_mut().skipped.insert(tracked.expect.id(), why.to_owned());
         self.faults.outcomes.report_other(unchecked(&tracked.expect, why));
     }
 
@@ -159,12 +187,10 @@ impl World {
         }
         let expect = &self.expectations[number].expect;
         // A trace must not depend on the file's layout, and a campaign's summary not on what a seed draws.
-        let traced = self.caveat(&expect.condition, |step| self.steps.describe(step));
+        let traced = self.caveat(number, |step| self.steps.describe(step));
         let caveat = traced.and_then(|traced| {
             found += &format!(" ({traced})");
-            self.caveat(&expect.condition, |step| {
-                format!("the grant in {}", self.steps.location(step))
-            })
+            self.caveat(number, |step| format!("the grant in {}", self.steps.location(step)))
         });
         self.observers.fulfilment_mut().met.insert(expect.id(), caveat);
         let lease = expect.condition.lease();

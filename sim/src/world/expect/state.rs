@@ -10,6 +10,7 @@ use crate::model::State;
 use crate::record::fulfilment::{Actual, Share};
 use crate::scenario::{Condition, LockHolders, RAFT_ELECTION_TIMEOUT};
 use crate::world::World;
+use crate::world::parts::calls::Caller;
 use crate::world::parts::expectations::Availability;
 use crate::world::parts::guarantees::{Guarantees, Renewer};
 
@@ -93,21 +94,26 @@ impl World {
         self.running_leader().or_else(|| self.machines.members().max_by_key(rank))
     }
 
-    /// The primary, as on Raft, where a leader without a quorum steps down after an election timeout. On the modelled
-    /// log it stays, so that faults and requests can be aimed at it.
+    /// The primary, unless it has been unable to serve for an election timeout. It keeps its role, so that faults and
+    /// requests can be aimed at it.
     pub(super) fn acting_primary(&self) -> Option<MemberId> {
-        let timeout = self.scenario.upkeep.election_timeout.unwrap_or(RAFT_ELECTION_TIMEOUT);
-        let is_stale = self.log.is_modelled()
-            && self.expectations.quorum_lost_at.is_some_and(|at| self.now() >= at + timeout);
-        self.running_primary().filter(|_| !is_stale)
+        self.running_primary().filter(|_| self.leader_stale_at().is_none_or(|at| self.now() < at))
+    }
+
+    /// When a leader that cannot serve stops counting, unless it steps down by itself, as a running one of Raft does.
+    pub(super) fn leader_stale_at(&self) -> Option<Duration> {
+        let lost_at = self.expectations.quorum_lost_at?;
+        let stays =
+            self.log.is_modelled() || self.machines.process(self.running_leader()?).is_paused();
+        stays.then(|| {
+            lost_at + self.scenario.upkeep.election_timeout.unwrap_or(RAFT_ELECTION_TIMEOUT)
+        })
     }
 
     pub(super) fn watch_quorum(&mut self) {
         let leader = self.running_leader();
         let is_led = leader.is_some_and(|leader| self.can_lead(leader));
-        // A paused leader cannot step down.
-        let is_cut_off =
-            !is_led && leader.is_some_and(|leader| self.machines.process(leader).is_responsive());
+        let is_cut_off = !is_led && leader.is_some();
         let lost_at = self.expectations.quorum_lost_at.unwrap_or(self.now());
         self.expectations.quorum_lost_at = is_cut_off.then_some(lost_at);
         let can_elect = || self.elects() && self.machines.members().any(|it| self.can_lead(it));
@@ -140,7 +146,42 @@ impl World {
         let Some(guarantees) = &mut self.expectations.guarantees else { return };
         let now = self.run.now();
         let clock = self.clients[client].clock();
-        guarantees.set(Renewer::Client(client), lease, until.map(|it| now + clock.until(now, it)));
+        let left = until.map(|until| clock.until(now, until));
+        guarantees.set(Renewer::Client(client), lease, left.map(|left| now + left));
+        guarantees.due.extend(left.map(|left| ((Renewer::Client(client), lease), now + left / 3)));
+    }
+
+    /// A client that is told that its lease is gone has lapsed, unless it has ended that lease itself.
+    pub(in crate::world) fn lease_is_missed(&mut self, caller: Caller, lease: LeaseId) {
+        let Some(guarantees) = &mut self.expectations.guarantees else { return };
+        if let Caller::Herd(number) = caller {
+            guarantees.void(self.run.now(), Renewer::Herd(number), lease);
+        } else if let Caller::Client(client, _) | Caller::Server(Some(client), _) = caller {
+            self.client_misses_lease(client, lease);
+        }
+    }
+
+    pub(crate) fn client_misses_lease(&mut self, client: usize, lease: LeaseId) {
+        if let Some(guarantees) = &mut self.expectations.guarantees
+            && !self.clients.has_revoked(lease)
+        {
+            guarantees.void(self.run.now(), Renewer::Client(client), lease);
+        }
+    }
+
+    /// Whether a client that has not lapsed is failing to renew. A renew that is merely in flight does not count.
+    pub(super) fn has_overdue_renew(&self) -> bool {
+        let guarantees = self.guarantees();
+        let is_overdue = |due: Duration| due + self.client_timeout() / 2 < self.now();
+        guarantees.clients().filter(|(.., has_lapsed)| !has_lapsed).any(|(client, ..)| match client
+        {
+            Renewer::Herd(number) => {
+                self.herds.renew_due(self.now(), number).is_some_and(is_overdue)
+            }
+            Renewer::Client(_) => {
+                guarantees.due.iter().any(|((of, _), due)| *of == client && is_overdue(*due))
+            }
+        })
     }
 
     /// The same for a herd's client, which has no deadline while its guard or its stream keeps one.

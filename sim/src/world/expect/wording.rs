@@ -7,6 +7,7 @@ use lessor::{LeaseId, MemberId};
 use crate::model::text;
 use crate::scenario::{Condition, LockHolders, ScriptExpect, Span};
 use crate::world::World;
+use crate::world::parts::expectations::Tracked;
 use crate::world::parts::guarantees::{Lapse, Renewer};
 
 impl World {
@@ -48,6 +49,7 @@ impl World {
                 let lapsed = clients(self.guarantees().lapsed_clients());
                 let is_stuck = !self.scenario.forwards
                     && self.scenario.members > 1
+                    && self.parts().has_handle
                     && self.scenario.herd_of(lease).is_some_and(|herd| herd.keep_alive);
                 let hint = if is_stuck {
                     "; its guard stays at one member, which serves it as a follower only with `forwards = true`"
@@ -65,15 +67,32 @@ impl World {
         }
     }
 
-    /// Says so if a condition is true only because its subject has never existed. `name_step` names a step by its number.
+    /// Says so if an expectation that was met could not have failed. `name_step` names a step by its number.
     pub(super) fn caveat(
         &self,
-        condition: &Condition,
+        number: usize,
         name_step: impl Fn(usize) -> String,
     ) -> Option<String> {
-        if let Condition::Lock(lock, _) = condition {
-            return (!self.clients.was_acquired(lock))
-                .then(|| format!("no client ever acquired {lock}"));
+        let Tracked { expect: ScriptExpect { condition, at, .. }, contenders, .. } =
+            &self.expectations[number];
+        if let Condition::Lock(lock, holders) = condition {
+            return if !self.clients.was_acquired(lock) {
+                Some(format!("no client ever acquired {lock}"))
+            } else if self.scenario.has_recipes() && *at > self.scenario.recipes_end() {
+                Some("the ending had ended every hold".to_owned())
+            } else if let LockHolders::AtMost(most @ 1..) = holders
+                && contenders <= most
+            {
+                Some(format!(
+                    "no more than {} held or awaited {lock} at once",
+                    clients(*contenders)
+                ))
+            } else {
+                None
+            };
+        }
+        if matches!(condition, Condition::Lapsed(_)) && self.has_overdue_renew() {
+            return Some("a client was still failing to renew, and may lapse later".to_owned());
         }
         let Condition::Present(id, false) = *condition else { return None };
         let oracle = self.observers.oracle();

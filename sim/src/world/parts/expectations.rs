@@ -1,6 +1,6 @@
 //! The expectations of a run, and what they need to know of its past.
 
-use std::ops::{Index, IndexMut};
+use std::ops::{Index, IndexMut, Range};
 use std::time::Duration;
 
 use super::guarantees::Guarantees;
@@ -13,7 +13,7 @@ pub(crate) struct Expectations {
     pub(crate) is_watching: bool,
     /// `None` unless an expectation asks for lapses.
     pub(crate) guarantees: Option<Guarantees>,
-    /// Since when the leader has run without reaching a quorum.
+    /// Since when the leader has been paused, or without a quorum.
     pub(crate) quorum_lost_at: Option<Duration>,
     pub(crate) availability: Availability,
 }
@@ -22,10 +22,12 @@ pub(crate) struct Expectations {
 pub(crate) struct Tracked {
     pub(crate) expect: ScriptExpect,
     pub(crate) stage: Stage,
-    /// Whether the condition can be read before it is due, so that `true_since` is known.
+    /// Whether the condition can be read before it is due, so that its `gaps` are known.
     pub(crate) is_timed: bool,
-    pub(crate) true_since: Option<Duration>,
-    pub(crate) was_false: bool,
+    /// The periods in which the condition was false. An open one ends at `Duration::MAX`.
+    pub(crate) gaps: Vec<Range<Duration>>,
+    /// The most clients that have held or awaited its lock at once, while it was due.
+    pub(crate) contenders: usize,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -56,8 +58,8 @@ impl Expectations {
             is_timed: has_faults
                 && expect.condition.is_on_state()
                 && expect.variables.members.iter().all(|it| !it.is_ambiguous()),
-            true_since: None,
-            was_false: false,
+            gaps: Vec::new(),
+            contenders: 0,
         };
         let counts_lapses =
             scenario.expects.iter().any(|it| matches!(it.condition, Condition::Lapsed(_)));
@@ -76,6 +78,14 @@ impl Expectations {
 }
 
 impl Tracked {
+    pub(crate) fn observe(&mut self, now: Duration, is_true: bool) {
+        match self.gaps.last_mut().filter(|gap| gap.end == Duration::MAX) {
+            Some(open) if is_true => open.end = now,
+            None if !is_true => self.gaps.push(now..Duration::MAX),
+            Some(_) | None => {}
+        }
+    }
+
     /// Whether the condition must be read whenever the state may have changed.
     pub(crate) fn is_watched(&self) -> bool {
         match self.stage {

@@ -8,6 +8,8 @@ use lessor::LeaseId;
 #[derive(Default)]
 pub(crate) struct Guarantees {
     ends: BTreeMap<(Renewer, LeaseId), Duration>,
+    /// When each guard of a built-in client or an application is to renew next.
+    pub(crate) due: BTreeMap<(Renewer, LeaseId), Duration>,
     by_end: BTreeSet<Lapse>,
     /// The first lapse of each client.
     lapses: BTreeMap<Renewer, Lapse>,
@@ -34,6 +36,7 @@ impl Guarantees {
     /// Replaces a client's guarantee for a lease. One without an `end` cannot lapse.
     pub(crate) fn set(&mut self, client: Renewer, lease: LeaseId, end: Option<Duration>) {
         self.clients.insert(client, lease);
+        self.due.remove(&(client, lease));
         if let Some(at) = self.ends.remove(&(client, lease)) {
             self.by_end.remove(&Lapse { at, client, lease });
         }
@@ -43,9 +46,18 @@ impl Guarantees {
         }
     }
 
+    /// Ends a guarantee early, because its client is told that the lease is gone.
+    pub(crate) fn void(&mut self, at: Duration, client: Renewer, lease: LeaseId) {
+        if self.ends.contains_key(&(client, lease)) {
+            self.set(client, lease, None);
+            self.lapses.entry(client).or_insert(Lapse { at, client, lease });
+        }
+    }
+
     /// Forgets the guarantees of a process that has ended.
     pub(crate) fn remove(&mut self, client: Renewer) {
         self.ends.retain(|(of, _), _| *of != client);
+        self.due.retain(|(of, _), _| *of != client);
         self.by_end.retain(|lapse| lapse.client != client);
     }
 

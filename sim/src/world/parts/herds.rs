@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use lessor::driver::CallError;
-use lessor::{LeaseId, MemberId};
+use lessor::{Instant, LeaseId, MemberId};
 use rand_chacha::ChaCha8Rng;
 
 use super::agenda::Slot;
@@ -12,10 +12,12 @@ use super::random::Stream;
 use crate::env::etcd_client::{Output, Reach, Servers};
 use crate::env::lessee::{Lessee, Next};
 
+pub(crate) type Deadline = Box<dyn Fn() -> Instant + Send>;
+
 pub(crate) struct Herds {
     clients: Vec<Lessee>,
-    /// For each client with a guard, the call that created it and its member.
-    guards: BTreeMap<usize, (u64, MemberId)>,
+    /// For each client with a guard, the call that created it, its member and its deadline.
+    guards: BTreeMap<usize, (u64, MemberId, Deadline)>,
     /// The timer of each client that renews on a stream.
     pub(crate) stream_timers: BTreeMap<usize, Slot>,
     /// Since when each member has run without a leader, as far as such clients have looked.
@@ -72,12 +74,23 @@ impl Herds {
         &mut self.clients[number]
     }
 
+    pub(crate) fn renew_due(&self, now: Duration, number: usize) -> Option<Duration> {
+        self.clients[number]
+            .renew_due(now, self.guards.get(&number).map(|(.., deadline)| deadline()))
+    }
+
     pub(crate) fn has_guard(&self, number: usize) -> bool {
         self.guards.contains_key(&number)
     }
 
-    pub(crate) fn start_guard(&mut self, number: usize, call: u64, member: MemberId) -> Next {
-        self.guards.insert(number, (call, member));
+    pub(crate) fn start_guard(
+        &mut self,
+        number: usize,
+        call: u64,
+        member: MemberId,
+        deadline: Deadline,
+    ) -> Next {
+        self.guards.insert(number, (call, member, deadline));
         self.clients[number].kept(member)
     }
 
@@ -89,7 +102,7 @@ impl Herds {
         call: u64,
         why: &CallError,
     ) -> Option<Next> {
-        let (created_by, member) = self.guards.remove(&number)?;
+        let (created_by, member, _) = self.guards.remove(&number)?;
         debug_assert_eq!(created_by, call, "a client has one guard at a time");
         Some(self.clients[number].lost(now, member, why.clone().into()))
     }

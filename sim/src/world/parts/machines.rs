@@ -99,6 +99,11 @@ impl Machines {
         self.all.get(position(member)).is_some_and(|machine| machine.process.is_started())
     }
 
+    /// Whether any member has ever served requests.
+    pub(crate) fn has_served(&self) -> bool {
+        self.all.iter().any(|machine| machine.process.has_served())
+    }
+
     pub(crate) fn first_up(&self) -> Option<MemberId> {
         self.ids().find(|member| self.is_up(*member))
     }

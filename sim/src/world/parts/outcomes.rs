@@ -26,6 +26,8 @@ pub(crate) struct Outcome {
     armed_at: Option<MemberId>,
     /// The report's line if the step has no effect, which makes the run vacuous. Without it, `run` only warns.
     required: Option<String>,
+    /// Why the step has had no effect, if it has none.
+    reason: Option<String>,
 }
 
 impl Outcome {
@@ -44,7 +46,15 @@ impl Outcomes {
         times: u64,
     ) {
         let count = FaultCount { ordered: times, effective: 0 };
-        self.steps.push(Outcome { step, name, began: now, count, armed_at: None, required: None });
+        self.steps.push(Outcome {
+            step,
+            name,
+            began: now,
+            count,
+            armed_at: None,
+            required: None,
+            reason: None,
+        });
     }
 
     pub(crate) fn record_effect(&mut self, step: usize) {
@@ -54,11 +64,16 @@ impl Outcomes {
 
     /// Records an effect of a step that has done nothing while it waited.
     pub(crate) fn fire(&mut self, now: Duration, step: usize) {
+        self.restart(now, step);
+        self.record_effect(step);
+    }
+
+    /// Counts a step's time from now, unless it has had an effect.
+    pub(crate) fn restart(&mut self, now: Duration, step: usize) {
         let outcome = self.of(step);
         if !outcome.had_effect() {
             outcome.began = now;
         }
-        self.record_effect(step);
     }
 
     /// Makes a step wait for an effect that a simulated part reports only by member.
@@ -80,6 +95,21 @@ impl Outcomes {
     /// Reports the step with this line, unless it has an effect.
     pub(crate) fn require(&mut self, step: usize, line: String) {
         self.of(step).required = Some(line);
+    }
+
+    /// As `require`, with the reason that applies if the step stays without effect.
+    pub(crate) fn require_because(&mut self, step: usize, line: &str, reason: &str) {
+        self.require(step, format!("{line}: {reason}"));
+        self.explain(step, reason);
+    }
+
+    pub(crate) fn explain(&mut self, step: usize, reason: &str) {
+        self.of(step).reason = Some(reason.to_owned());
+    }
+
+    pub(crate) fn reasons(&self) -> impl Iterator<Item = (usize, &str)> {
+        let idle = self.steps.iter().filter(|outcome| !outcome.had_effect());
+        idle.filter_map(|outcome| Some((outcome.step, outcome.reason.as_deref()?)))
     }
 
     pub(crate) fn report_other(&mut self, line: String) {

@@ -230,7 +230,11 @@ fn client_that_abandons_its_task_proves_nothing() {
     let text = failure.to_string();
     assert_eq!(failure.invariant(), Some("early-exit"), "{text}");
     assert!(text.contains("endings.rs") && text.contains("proves nothing"), "{text}");
-    starting(false).deny_warnings().run();
+    starting(false).run();
+    assert_eq!(
+        starting(false).deny_warnings().try_run().unwrap_err().invariant(),
+        Some("early-exit")
+    );
     starting(false).deny_all_warnings().leave_out(["early-exit"]).run();
     starting(true).deny_all_warnings().run();
 }

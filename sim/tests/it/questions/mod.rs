@@ -7,6 +7,7 @@ use crate::roles::{LOGS, clean, findings, line, replay};
 
 mod campaigns;
 mod clients;
+mod edges;
 mod laws;
 mod ranges;
 

@@ -76,7 +76,7 @@ fn client_never_reaches_the_cluster() {
         pending().await
     });
     assert_clean(|| judge(with_writer(peer, "key")).unwrap());
-    assert_eq!(judge(idle().deny_all_warnings()).unwrap_err().invariant(), Some("idle-client"));
+    assert_eq!(judge(idle()).unwrap_err().invariant(), Some("idle-client"));
 }
 
 #[test]
