@@ -87,7 +87,7 @@ impl fmt::Display for FormatError {
                 "the lease entry or snapshot has format {version}, but this release reads format {VERSION}; upgrade this member"
             ),
             Self::Corrupt => f.write_str(
-                "the lease entry or snapshot is corrupt; check that the store keeps its bytes unchanged, and rebuild this member from a peer",
+                "the lease entry or snapshot is corrupt; check that only members propose such entries, and that the store keeps their bytes. If its peers run, rebuild this member from one",
             ),
         }
     }

@@ -126,7 +126,7 @@ impl<C> EpochLessor<C> {
         self
     }
 
-    /// Says whether this member believes that it leads. A late or wrong hint only delays clients. Until the first
+    /// Says whether this member believes that it leads. A wrong hint only delays clients and expiries. Until the first
     /// `true`, the member proposes nothing.
     pub fn set_leader(&mut self, now: Instant, leads: bool) {
         if !leads {
@@ -177,6 +177,10 @@ impl<C> EpochLessor<C> {
         match format::decode(entry)? {
             Entry::Takeover { process } => {
                 if self.state.begin_epoch(index) {
+                    if matches!(self.role, Role::Primary(_)) {
+                        // The hint is probably stale, and a forwarded takeover would depose the real leader.
+                        self.takeover_at = now + self.settings.election_timeout;
+                    }
                     self.demote(now);
                     if process == self.process && matches!(self.role, Role::Leader) {
                         self.state.lessor.promote(now, self.settings.extend);

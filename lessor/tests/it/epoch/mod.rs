@@ -74,6 +74,19 @@ fn proposals_repeat_once_per_election_timeout() {
 }
 
 #[test]
+fn deposed_primary_gives_its_hint_time_to_change() {
+    let now = Instant::from_secs(9);
+    let mut successor = EpochLessor::<()>::new(&Config::default(), SECOND, 8);
+    successor.set_leader(now, true);
+    let Some(Output::Propose(takeover)) = successor.poll_output() else { panic!("no takeover") };
+    let mut deposed = Alone::new().leases;
+    deposed.apply(now, 2, &takeover).unwrap();
+    assert!(deposed.poll_output().is_none());
+    deposed.handle_timeout(now + SECOND);
+    assert!(matches!(deposed.poll_output(), Some(Output::Propose(_))));
+}
+
+#[test]
 fn snapshot_says_whether_leases_were_used() {
     let mut leases = follower();
     leases.detach("key");
