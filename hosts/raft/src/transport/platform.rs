@@ -18,40 +18,24 @@ use tracing::Instrument as _;
 
 use crate::storage::files::{FileSystem, SystemFiles};
 
-/// The operating system of a member or a client. A client needs only the required methods. A member also needs the next
-/// five, whose defaults panic.
+/// The operating system of a member.
 pub trait Platform: Debug + Send + Sync {
     /// Opens a connection.
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Stream>>;
+    /// Accepts connections.
+    fn listen<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Listener>>;
     /// Waits, on a monotonic clock.
     fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()>;
     /// Starts a task.
     fn spawn_detached(&self, task: BoxFuture<'static, ()>);
-
-    /// Accepts connections.
-    fn listen<'a>(&'a self, _address: &'a str) -> BoxFuture<'a, io::Result<Listener>> {
-        unreachable!("{self:?} does not listen")
-    }
-
     /// Runs work that blocks.
-    fn run_blocking(&self, _work: Callback) -> BoxFuture<'static, ()> {
-        unreachable!("{self:?} does not block")
-    }
-
+    fn run_blocking(&self, work: Callback) -> BoxFuture<'static, ()>;
     /// Returns the file system.
-    fn files(&self) -> Arc<dyn FileSystem> {
-        unreachable!("{self:?} has no files")
-    }
-
+    fn files(&self) -> Arc<dyn FileSystem>;
     /// Fills in the random keys that `config` lacks.
-    fn draw_keys(&self, _config: lessor::Config) -> lessor::Config {
-        unreachable!("{self:?} opens no engine")
-    }
-
+    fn draw_keys(&self, config: lessor::Config) -> lessor::Config;
     /// The wall clock, in microseconds since 1970.
-    fn unix_micros(&self) -> u64 {
-        unreachable!("{self:?} has no wall clock")
-    }
+    fn unix_micros(&self) -> u64;
 
     /// Returns a look-up of the address's host name, which starts when it is polled. It yields addresses for
     /// [`connect`](Self::connect). `None` means that `connect` takes the address as it is.

@@ -8,7 +8,7 @@ use futures_util::future::BoxFuture;
 use lessor::driver::simulation::ExecutorPlatform as _;
 use lessor::driver::{Handle, Rejection, RejectionKind};
 use lessor::{MemberId, Request, RequestError};
-use lessor_raft::machine::{Callback, Platform, Stream, start_client};
+use lessor_raft::machine::{Callback, FileSystem, Listener, Platform, Stream, start_client};
 use lessor_raft::serving::{ClientServer, Engine, Outcome};
 use lessor_raft::{ClientConfig, Security};
 use tokio::sync::oneshot;
@@ -130,6 +130,26 @@ impl Platform for ClientPlatform {
 
     fn observe_pending(&self, count: &dyn Fn() -> usize) {
         self.process.shared.world().client_holds(self.process.client, count());
+    }
+
+    fn listen<'a>(&'a self, _: &'a str) -> BoxFuture<'a, io::Result<Listener>> {
+        unreachable!("a client does not listen")
+    }
+
+    fn run_blocking(&self, _: Callback) -> BoxFuture<'static, ()> {
+        unreachable!("a client does not block")
+    }
+
+    fn files(&self) -> Arc<dyn FileSystem> {
+        unreachable!("a client has no files")
+    }
+
+    fn draw_keys(&self, _: lessor::Config) -> lessor::Config {
+        unreachable!("a client opens no engine")
+    }
+
+    fn unix_micros(&self) -> u64 {
+        unreachable!("a client reads no wall clock")
     }
 }
 

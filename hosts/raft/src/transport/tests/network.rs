@@ -14,6 +14,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
 
+use crate::storage::files::FileSystem;
 use crate::transport::handshake::{Endpoint, Hello};
 use crate::transport::platform::{Callback, Listener, Platform, Stream, TokioPlatform};
 use crate::{Security, Tcp, Transport as _, lock};
@@ -204,6 +205,18 @@ impl Platform for Network {
 
     fn run_blocking(&self, work: Callback) -> BoxFuture<'static, ()> {
         TokioPlatform::current().run_blocking(work)
+    }
+
+    fn files(&self) -> Arc<dyn FileSystem> {
+        unreachable!("the transport has no files")
+    }
+
+    fn draw_keys(&self, _: lessor::Config) -> lessor::Config {
+        unreachable!("the transport draws no keys")
+    }
+
+    fn unix_micros(&self) -> u64 {
+        unreachable!("the transport reads no wall clock")
     }
 }
 

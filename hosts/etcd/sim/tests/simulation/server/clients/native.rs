@@ -10,7 +10,7 @@ use lessor::driver::proxy::REFUSED;
 use lessor::driver::{CallError, Handle};
 use lessor::{HostCommand, LeaseId, LeaseOrder, RequestId, Ttl};
 use lessor_raft::ClientConfig;
-use lessor_raft::machine::{Platform, Stream, start_client};
+use lessor_raft::machine::{Callback, FileSystem, Listener, Platform, Stream, start_client};
 
 use crate::server::client::Client;
 use crate::server::connection::Connection;
@@ -185,6 +185,26 @@ impl Platform for Dialer {
 
     fn spawn_detached(&self, task: BoxFuture<'static, ()>) {
         tokio::spawn(task);
+    }
+
+    fn listen<'a>(&'a self, _: &'a str) -> BoxFuture<'a, io::Result<Listener>> {
+        unreachable!("a client does not listen")
+    }
+
+    fn run_blocking(&self, _: Callback) -> BoxFuture<'static, ()> {
+        unreachable!("a client does not block")
+    }
+
+    fn files(&self) -> Arc<dyn FileSystem> {
+        unreachable!("a client has no files")
+    }
+
+    fn draw_keys(&self, _: lessor::Config) -> lessor::Config {
+        unreachable!("a client opens no engine")
+    }
+
+    fn unix_micros(&self) -> u64 {
+        unreachable!("a client reads no wall clock")
     }
 }
 
