@@ -78,15 +78,10 @@ impl<C> Primary<C> {
         match effect {
             Effect::Expired(batch) => self.expired.extend(batch.leases),
             Effect::Checkpoint(all) => {
-                self.checkpoints.extend(all.iter().map(|it| (it.id, it.remaining)))
+                self.checkpoints.extend(all.iter().map(|it| (it.id, it.remaining)));
             }
-            Effect::Renewed { ticket, .. } if self.pending.contains_key(&ticket) => {
-                self.confirm(ticket)
-            }
-            Effect::Renewed { .. }
-            | Effect::Write(_)
-            | Effect::RangeDelete(_)
-            | Effect::Host(_) => {}
+            Effect::Renewed { ticket, .. } => self.confirm(ticket),
+            Effect::Write(_) | Effect::RangeDelete(_) | Effect::Host(_) => {}
         }
     }
 
@@ -124,13 +119,13 @@ impl<C> Primary<C> {
                 self.handle_confirmed(ticket, lessor, outputs);
             }
         }
-        self.time_out(now, lessor, outputs);
         if self.core_timeout(lessor).is_some_and(|at| at <= now) {
             lessor.handle_timeout(now);
         }
         while let Some(effect) = lessor.poll_effect() {
             self.handle_effect(effect);
         }
+        self.time_out(now, lessor, outputs);
         self.begin_batch();
         if self.rounds.in_flight().is_none() && !self.rounds.queued.is_empty() {
             // With the epoch in its ID, a round cannot get the response to one of an earlier primary.

@@ -8,7 +8,7 @@ use lessor::epoch::{EpochLessor, Output};
 use lessor::{Config, Instant, Item, LeaseId, RequestError, Response, Ttl};
 use test_support::fuzz::{self, Fuzzer, Offers, when};
 
-use super::history::{Ask, History};
+use super::history::{Ask, History, MIN_TTL};
 
 type Case = fuzz::Case<Step>;
 
@@ -135,7 +135,7 @@ impl Member {
 impl World {
     fn new(case: &Case) -> Self {
         let config = Config::default()
-            .with_min_ttl(Ttl::MIN)
+            .with_min_ttl(MIN_TTL)
             .with_extend(Duration::ZERO)
             .with_retry_interval(Duration::from_millis(case.pick(&[100, 1_000])))
             .with_checkpoint_interval(Duration::from_millis(case.pick(&[300, 1_000_000])))
@@ -348,7 +348,7 @@ impl World {
         (0..MEMBERS).for_each(|member| self.hint(member, member == leader));
         self.run(case, leader, 4);
         let id = LeaseId::new(9).unwrap();
-        for ask in [Ask::Grant(Some(id), self.unique_ttl(1_000)), Ask::Renew(id), Ask::Read] {
+        for ask in [Ask::Grant(Some(id), Ttl::MIN), Ask::Renew(id), Ask::Read] {
             let call = self.call(case, leader, ask);
             self.settle(case, leader);
             let call = &self.history.calls[call];

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use lessor::{Error, Instant, LeaseId, RequestError, Response, Ttl};
 
+pub(super) const MIN_TTL: Ttl = Ttl::from_millis(450);
+
 /// Each grant has a TTL of its own, which tells leases with one ID apart.
 pub(super) type Leases = BTreeMap<LeaseId, Ttl>;
 
@@ -75,7 +77,8 @@ impl History {
         let is_right = match (call.ask, &result) {
             (_, Err(RequestError::NotPrimary { .. } | RequestError::Unknown)) => true,
             (Ask::Grant(chosen, asked), Ok(Response::Granted { id, ttl, .. })) => {
-                *ttl == asked && chosen.map_or_else(|| self.issued.insert(*id), |it| it == *id)
+                *ttl == asked.max(MIN_TTL)
+                    && chosen.map_or_else(|| self.issued.insert(*id), |it| it == *id)
             }
             (Ask::Renew(id), Ok(Response::Renewed { ttl })) => {
                 during.any(|it| it.get(&id) == Some(ttl))
