@@ -84,6 +84,7 @@ impl Selection {
             scenario.deployment.bridged =
                 scenario.can_be_bridged() && Draw::stream(seed, "bridge").chance(20);
         }
+        staged::add_late_roles(&mut scenario);
         scenario.steps.iter_mut().for_each(|step| step.at = whole_millis(step.at));
         scenario
     }

@@ -1,12 +1,14 @@
 //! Faults and clients that any seed may get. Like a user's faults, each is drawn from its own RNG stream.
 
-use lessor::{LeaseId, MemberId};
+use std::time::Duration;
+
+use lessor::{LeaseId, MemberId, Request, Ttl};
 use strum::VariantArray as _;
 
 use super::draw::Draw;
 use super::step;
 use crate::scenario::operation::{Activity, Disruption, Edit, Workload};
-use crate::scenario::{Instruction, Script, ScriptStep, Span};
+use crate::scenario::{Fault, Instruction, PartName, Script, ScriptStep, Span};
 
 pub(crate) fn add_staged(scenario: &mut Script) {
     // Only `RedbBackend::with_storage` leaves the validation to the driver, and few seeds open their stores that way.
@@ -32,6 +34,32 @@ pub(crate) fn add_staged(scenario: &mut Script) {
         let lease = LeaseId::new(950_000).expect("it is not 0");
         Activity::Client(Workload::Retry { lease, attempts: 10 + draw.below(90) })
     });
+    scenario.steps.sort_by_key(|step| step.at);
+}
+
+/// Lets the modelled log report roles late, and sometimes deposes the first leader with a write in flight. That happens
+/// early, while its proposals and its successor's still have the same numbers.
+pub(super) fn add_late_roles(scenario: &mut Script) {
+    let draw = &mut Draw::stream(scenario.seed, "late roles");
+    scenario.deployment.late_roles = scenario.log_name == PartName::MODELLED && draw.chance(25);
+    let at = draw.span_ms(20, 200);
+    let pace = draw.span_ms(20, 200);
+    let has_time = scenario.ending.as_ref().is_some_and(|ending| ending.at > at + 2 * pace);
+    let can_depose = scenario.members >= 3 && !scenario.is_calm() && has_time;
+    if !(scenario.deployment.late_roles && can_depose && draw.chance(50)) {
+        return;
+    }
+    let grant = |member, id| {
+        let request = Request::Grant { id: LeaseId::new(id), ttl: Ttl::from_secs(3) };
+        Instruction::request(Some(MemberId(member)), request)
+    };
+    let isolate = Fault::Isolate { member: MemberId(1), span: Some(Span(2 * pace)) };
+    scenario.steps.extend([
+        step(at, Instruction::Fault(isolate)),
+        step(at, Instruction::Fault(Fault::Elect { member: MemberId(2) })),
+        step(at + Duration::from_millis(1), grant(1, 951_001)),
+        step(at + pace, grant(2, 951_002)),
+    ]);
     scenario.steps.sort_by_key(|step| step.at);
 }
 

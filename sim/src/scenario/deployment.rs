@@ -15,6 +15,8 @@ pub(crate) struct Settings {
     pub(crate) caches_failed_writes: bool,
     /// Whether the driver reaches its log through a `Bridge`.
     pub(crate) bridged: bool,
+    /// Whether the modelled log tells a deposed leader its role late, or never if it leads again by then.
+    pub(crate) late_roles: bool,
     /// Whether the built-in store defers commits on the Raft host, as that of `lessor-server` does.
     pub(crate) defers_commits: bool,
     /// Whether the operator registers a member's address before adding it, as `etcdctl member add` does.
@@ -39,6 +41,7 @@ pub(crate) struct Keys {
     custom_storage: Option<bool>,
     caches_failed_writes: Option<bool>,
     bridged: Option<bool>,
+    late_roles: Option<bool>,
     defers_commits: Option<bool>,
     registers_addresses: Option<bool>,
     linger: Option<bool>,
@@ -75,6 +78,7 @@ impl Settings {
             custom_storage: keys.custom_storage.unwrap_or(seed.is_multiple_of(4)),
             caches_failed_writes: keys.caches_failed_writes.unwrap_or(false),
             bridged: keys.bridged.unwrap_or(false),
+            late_roles: keys.late_roles.unwrap_or(false),
             defers_commits: keys.defers_commits.unwrap_or(seed % 3 == 1),
             registers_addresses: keys.registers_addresses.unwrap_or(seed.is_multiple_of(2)),
             linger: keys.linger.unwrap_or(false),
@@ -113,6 +117,7 @@ impl Settings {
             custom_storage: (scenario.store != PartName::JOURNAL).then_some(self.custom_storage),
             caches_failed_writes: self.caches_failed_writes.then_some(true),
             bridged: self.bridged.then_some(true),
+            late_roles: self.late_roles.then_some(true),
             defers_commits: is_raft.then_some(self.defers_commits),
             registers_addresses: is_raft.then_some(self.registers_addresses),
             linger: self.linger.then_some(true),

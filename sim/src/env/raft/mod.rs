@@ -34,6 +34,7 @@ pub struct Raft {
     compact_every: Option<u64>,
     /// Whether the entries mean something else than their commands, so that no snapshot can be built from them.
     is_opaque: bool,
+    has_late_roles: bool,
     random: ChaCha8Rng,
     peers: Vec<Peer>,
     /// The committed entries: a global view that no member has.
@@ -109,6 +110,7 @@ impl Raft {
             delays,
             compact_every,
             is_opaque: false,
+            has_late_roles: false,
             random,
             peers: (0..members).map(|_| Peer::default()).collect(),
             committed: Vec::new(),
@@ -169,6 +171,7 @@ impl Raft {
         self.step_down(member);
         let peer = self.peer_mut(member);
         peer.up = false;
+        peer.role_due = None;
         peer.paused = false;
         peer.role = PeerRole::default();
         self.events.retain(|(to, _)| *to != member);
@@ -184,6 +187,9 @@ impl Raft {
 
     /// Makes a member campaign in a new term.
     pub fn elect(&mut self, now: Duration, candidate: MemberId) {
+        if self.peer(candidate).is_running() {
+            self.step_down_silently(now, candidate);
+        }
         let peer = self.peer_mut(candidate);
         if !peer.is_running() || matches!(peer.role, PeerRole::Leader(_)) {
             let why =
@@ -202,6 +208,7 @@ impl Raft {
     /// Makes the newest leader step down.
     pub fn depose(&mut self, now: Duration) {
         if let Some(leader) = self.leader() {
+            self.step_down_silently(now, leader);
             self.resign(now, leader);
         }
     }
@@ -219,6 +226,10 @@ impl Raft {
     /// Delivers a member's next committed entries as a snapshot, once it is a follower.
     pub(crate) fn send_snapshot_next(&mut self, member: MemberId) {
         self.peer_mut(member).wants_snapshot = !self.is_opaque;
+    }
+
+    pub(crate) fn set_late_roles(&mut self, has_late_roles: bool) {
+        self.has_late_roles = has_late_roles;
     }
 
     pub(crate) fn set_opaque(&mut self) {
@@ -259,7 +270,7 @@ impl Raft {
             let round = leader.round;
             leader.reads.push_back(PendingRead { confirmation, round, ready });
             self.broadcast(now, member);
-        } else {
+        } else if self.peer(member).role_due.is_none() {
             self.events.push_back((member, LogEvent::Confirmed { confirmation, committed: None }));
         }
         self.advance(now);
@@ -267,6 +278,10 @@ impl Raft {
 
     /// Handles a member's request to campaign.
     pub fn campaign(&mut self, now: Duration, member: MemberId) {
+        if self.peer_mut(member).leader().is_some() && self.has_late_roles {
+            // Only the scenario makes a leader begin another term.
+            return;
+        }
         self.elect(now, member);
     }
 

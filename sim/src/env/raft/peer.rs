@@ -27,6 +27,8 @@ pub(super) struct Peer {
     pub(super) ready: VecDeque<(LogIndex, Duration)>,
     /// No entries are delivered before this time.
     pub(super) deliver_after: Duration,
+    /// Until this time, a deposed leader is not told that it follows.
+    pub(super) role_due: Option<Duration>,
     // Injected faults.
     pub(super) loss: Option<(Loss, u64)>,
     pub(super) repeats: u64,

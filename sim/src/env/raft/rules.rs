@@ -12,6 +12,7 @@ impl Raft {
             return;
         }
         if term > self.peer(to).term {
+            self.step_down_silently(now, to);
             let names_leader = matches!(message, Message::Append(_) | Message::Install(..));
             if names_leader && let Some(leader) = self.peer_mut(to).leader() {
                 // The message names the new leader; pending `ReadIndex` requests get no response.
@@ -65,6 +66,9 @@ impl Raft {
                 self.retransmit(now, member);
             }
             self.deliver_committed(now, member);
+            if self.peer_mut(member).role_due.take_if(|due| *due <= now).is_some() {
+                self.notify_role(member);
+            }
         }
     }
 
@@ -97,7 +101,7 @@ impl Raft {
                 [commit, read.map(|read| read.ready), retry_at].into_iter().flatten().min()
             }
         };
-        delivered.into_iter().chain(own).min()
+        delivered.into_iter().chain(own).chain(peer.role_due).min()
     }
 
     fn handle_vote(
@@ -156,6 +160,7 @@ impl Raft {
         let followers = others.map(|other| (other, follower)).collect();
         self.peer_mut(member).role =
             PeerRole::Leader(Leader { barrier, followers, ..Leader::default() });
+        self.peer_mut(member).role_due = None;
         self.events.push_back((member, LogEvent::Role(Role::Leader { term, barrier })));
         self.append(now, member, now + self.delays.commit, None);
     }
@@ -546,7 +551,23 @@ impl Raft {
         true
     }
 
+    /// With late roles, a leader steps down and its member learns of that later, as from a library whose role is polled.
+    /// Meanwhile it may get its successor's entries, or lead again.
+    pub(super) fn step_down_silently(&mut self, now: Duration, member: MemberId) {
+        if self.has_late_roles
+            && let Some(leader) = self.peer_mut(member).leader()
+        {
+            leader.reads.clear();
+            self.step_down(member);
+            let delay = Duration::from_millis(self.random.next_u64() % MAX_ROLE_DELAY_MS);
+            self.peer_mut(member).role_due = Some(now + self.delays.apply + delay);
+        }
+    }
+
     pub(super) fn notify_role(&mut self, member: MemberId) {
+        if self.peer(member).role_due.is_some() {
+            return;
+        }
         let leader = match &self.peer(member).role {
             PeerRole::Follower { leader } => *leader,
             PeerRole::Candidate { .. } | PeerRole::Leader(_) => None,
@@ -601,3 +622,5 @@ const MAX_BACKOFF: Duration = Duration::from_secs(4);
 const MAX_ENTRIES: u64 = if cfg!(test) { 1 } else { 64 };
 /// How many times a candidate sends `RequestVote` before it gives up.
 const MAX_VOTE_ATTEMPTS: u32 = 4;
+/// How long a late role can lag behind the entries.
+const MAX_ROLE_DELAY_MS: u64 = 500;

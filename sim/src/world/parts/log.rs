@@ -25,8 +25,9 @@ impl Log {
     pub(crate) fn new(scenario: &Script) -> Self {
         let Script { seed, members, log, .. } = *scenario;
         let consensus = if scenario.log_name == PartName::MODELLED {
-            let raft =
+            let mut raft =
                 Raft::new(members, log, scenario.upkeep.compact_every, Stream::Raft.of(seed));
+            raft.set_late_roles(scenario.deployment.late_roles);
             Consensus::Modelled(Box::new(raft))
         } else {
             Consensus::Own(OwnLog::default())
