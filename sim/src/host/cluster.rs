@@ -313,7 +313,7 @@ impl Cluster {
                 Some(Ok((mut guard, renewing))) => {
                     spawn(renewing);
                     shared.update(|world| {
-                        world.guard_started(call, Box::new(guard.deadline_reader()))
+                        world.guard_started(call, Box::new(guard.deadline_reader()));
                     });
                     clock.unobserved(async { check_guard(&guard, &clock, false) }).await;
                     let why = tokio::select! {

@@ -134,7 +134,7 @@ pub(super) fn substitute(
                 "step" => {
                     let at = text("at").and_then(|at| span::parse(at.split("..").next()?.trim()));
                     let keys = table.get_ref().as_table().into_iter().flatten();
-                    let action = keys.filter(|(_, it)| it.get_ref().is_table()).last();
+                    let action = keys.rev().find(|(_, it)| it.get_ref().is_table());
                     let action = action.map_or(section, |(name, _)| name.get_ref());
                     ((0, at), format!("{action} in line {line}"))
                 }

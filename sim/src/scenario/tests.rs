@@ -424,7 +424,7 @@ fn invalid_header() {
         assert_eq!(refusal(text), expected);
     }
     let other = Scenario::parse("x.toml", "schema = 9");
-    assert!(matches!(other, Err(ScenarioError::OtherSchema { found: 8, line: 1, .. })));
+    assert!(matches!(other, Err(ScenarioError::OtherSchema { found: 9, line: 1, .. })));
     let wrong = Scenario::parse("x.toml", "schema = ");
     assert!(matches!(wrong, Err(ScenarioError::Invalid { line: 1, .. })));
 }

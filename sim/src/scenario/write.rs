@@ -38,13 +38,19 @@ pub(super) fn deployment(scenario: &Script) -> toml::Table {
 
 pub(super) fn to_toml(scenario: &Script) -> String {
     let mut text = story(scenario);
+    let is_current = scenario.describe_raised_intervals().is_empty();
     let head = Fields::default()
-        .field("schema", SCHEMA)
+        // Schema 7 is the last that allows an interval of 0.
+        .field("schema", if is_current { SCHEMA } else { 7 })
         .field_unless("seed", scenario.seed, &0)
         .field_unless("may_miss", scenario.may_miss, &false)
         .field_unless("twins", scenario.twins, &false)
         .field_unless("commits_twice", scenario.commits_twice, &false)
-        .field_unless("forwards", scenario.forwards, &(scenario.host == PartName::DRIVER))
+        .field_unless(
+            "forwards",
+            scenario.forwards,
+            &(is_current && scenario.host == PartName::DRIVER),
+        )
         .field_unless("members", scenario.members, &1)
         .span("duration", scenario.duration)
         .maybe(
@@ -126,8 +132,7 @@ fn table(text: &mut String, header: &str, fields: &Fields) {
 
 /// The settings that differ from `default`.
 fn config(config: &Config, default: &Config) -> Fields {
-    // The engine takes 0 as 1 ms, and the schema refuses it.
-    let interval = |it: Duration| quoted(&SpanOrOff(it.max(Duration::from_millis(1))).to_string());
+    let interval = |it: Duration| quoted(&SpanOrOff(it).to_string());
     Fields::default()
         .span_unless("min_ttl", config.min_ttl.as_duration(), default.min_ttl.as_duration())
         .field_unless("revoke_rate", config.revoke_rate, &default.revoke_rate)

@@ -234,7 +234,8 @@ fn lanes_show_leaders_and_ttls() {
         let replay = ["replay", "scenarios/stale-primary.toml", "--lanes"];
         let text = stdout(&sim(&[&replay[..], &window].concat()));
         let most: usize = columns.parse().expect("a number");
-        assert!(text.lines().all(|line| line.chars().count() <= most), "{text}");
+        let mut drawing = text.lines().filter(|line| !line.starts_with("note: "));
+        assert!(drawing.all(|line| line.chars().count() <= most), "{text}");
         let row = |name: &str| {
             let mut lines = text.lines().skip_while(|line| !line.starts_with("lease 7"));
             let found = lines.find_map(|line| line.strip_prefix(name));

@@ -218,7 +218,7 @@ impl Connection {
         }
         match reach {
             Reach::Silent => {
-                unacknowledged.get_or_insert(Segment::at(now)).back_off(DATA_RTO, *timeout)
+                unacknowledged.get_or_insert(Segment::at(now)).back_off(DATA_RTO, *timeout);
             }
             Reach::Frozen { process } if process == *peer => *unacknowledged = None,
             Reach::Serving { process, .. } if process == *peer => {

@@ -147,8 +147,12 @@ impl World {
         let now = self.run.now();
         let clock = self.clients[client].clock();
         let left = until.map(|until| clock.until(now, until));
-        guarantees.set(Renewer::Client(client), lease, left.map(|left| now + left));
-        guarantees.due.extend(left.map(|left| ((Renewer::Client(client), lease), now + left / 3)));
+        let key = (Renewer::Client(client), lease);
+        // A failed renew reports the same deadline again, and stays due.
+        let failed = guarantees.due.get(&key).copied().filter(|(known, _)| Some(*known) == until);
+        let due = failed.or(until.zip(left.map(|left| now + left / 3)));
+        guarantees.set(key.0, lease, left.map(|left| now + left));
+        guarantees.due.extend(due.map(|due| (key, due)));
     }
 
     /// A client that is told that its lease is gone has lapsed, unless it has ended that lease itself.
@@ -179,7 +183,7 @@ impl World {
                 self.herds.renew_due(self.now(), number).is_some_and(is_overdue)
             }
             Renewer::Client(_) => {
-                guarantees.due.iter().any(|((of, _), due)| *of == client && is_overdue(*due))
+                guarantees.due.iter().any(|((of, _), (_, due))| *of == client && is_overdue(*due))
             }
         })
     }

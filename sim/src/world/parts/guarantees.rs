@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use lessor::LeaseId;
+use lessor::{Instant, LeaseId};
 
 #[derive(Default)]
 pub(crate) struct Guarantees {
     ends: BTreeMap<(Renewer, LeaseId), Duration>,
-    /// When each guard of a built-in client or an application is to renew next.
-    pub(crate) due: BTreeMap<(Renewer, LeaseId), Duration>,
+    /// For each guard of a built-in client or an application: its deadline on its own clock, and when it is to renew.
+    pub(crate) due: BTreeMap<(Renewer, LeaseId), (Instant, Duration)>,
     by_end: BTreeSet<Lapse>,
     /// The first lapse of each client.
     lapses: BTreeMap<Renewer, Lapse>,

@@ -174,7 +174,7 @@ async fn work(client: &Client<Vec<String>>, uses_all: bool) -> Result<(), Client
         if uses_all {
             stream.write_u8(1).await?;
             stream.read_u8().await?;
-            timeout(SECOND, client.try_call("call", |_| ())).await??;
+            timeout(SECOND / 4, client.try_call("call", |_| ())).await??;
             done +=
                 &format!(" {:.0?}", client.system_time().duration_since(std::time::UNIX_EPOCH)?);
         }

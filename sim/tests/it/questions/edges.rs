@@ -142,7 +142,7 @@ fn checkpoints_can_be_off() {
     assert!(
         Script::from_toml("x", &schema_8(body)).unwrap_err().to_string().contains("write \"off\"")
     );
-    assert!(rewritten(&file(body)).contains("checkpoint_interval = \"1ms\""));
+    assert!(rewritten(&rewritten(&file(body))).contains("checkpoint_interval = \"0s\""));
     clean(&rewritten(&edited(&schema_8(body), "l = '0s'", "l = 'off'")), 0);
     assert_eq!(findings(&replay(&edited(&schema_8(body), "l = '0s'", "l = '1s'"), 0)).len(), 1);
 }
