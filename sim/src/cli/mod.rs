@@ -176,6 +176,10 @@ impl Tool {
 
     /// A fingerprint, preceded by its property's name if it has one.
     fn label(&self, id: &str) -> String {
+        // The property is called "no panic", which would say the opposite here.
+        if id.starts_with("panic-") {
+            return format!("panic ({id})");
+        }
         let title = self.testbed.checkers.title_of(crate::campaign::property_of(id));
         title.map_or_else(|| id.to_owned(), |title| format!("{title} ({id})"))
     }

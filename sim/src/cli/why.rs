@@ -18,6 +18,7 @@ use crate::record::evidence::Evidence;
 use crate::record::picture::timeline;
 use crate::record::report::Report;
 use crate::record::trace::Line;
+use crate::scenario::Script;
 
 use super::Tool;
 use super::input::{generate_or_load, time};
@@ -47,7 +48,7 @@ pub(crate) struct WhyArgs {
 /// Finds when a failure was decided, and returns the exit code.
 pub(crate) fn run(tool: &Tool, args: &WhyArgs) -> u8 {
     let scenario = match generate_or_load(tool, &args.what) {
-        Ok(scenario) => scenario,
+        Ok(scenario) => scenario.drawn(),
         Err(code) => return code,
     };
     let target = match Target::open(args.json.as_deref()) {
@@ -88,7 +89,7 @@ pub(crate) fn run(tool: &Tool, args: &WhyArgs) -> u8 {
     let code = if interrupt.is_requested() { INTERRUPTED } else { first.verdict().code() };
     let explained = tool.testbed.run(&scenario, Job::Explain(&first.report));
     let decided = decisive(&moments);
-    let lines = decided.map(|decided| lines(&explained, decided)).unwrap_or_default();
+    let lines = decided.map(|decided| lines(&scenario, &explained, decided)).unwrap_or_default();
     let document = json!({
         "schema": 1,
         "name": scenario.name,
@@ -131,7 +132,7 @@ fn describe(
     moments: &[Moment],
     is_complete: bool,
     decided: Option<(Moment, Moment)>,
-    lines: &[&Line],
+    lines: &[Line],
 ) -> String {
     let mut text = format!(
         "{goal}: failure rate of up to {FUTURES} reseeded continuations, by start time\n\n"
@@ -187,23 +188,37 @@ fn nanos(moment: Moment) -> u64 {
     u64::try_from(moment.at.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// The last trace lines between two points: the failure's causes and the events of members, links
-/// and the log, or all lines if there are none of these.
-fn lines(report: &Report, (before, after): (Moment, Moment)) -> Vec<&Line> {
-    let between = |line: &&Line| line.at > before.at && line.at <= after.at + LATE;
-    let all: Vec<_> = report.trace.lines().iter().filter(between).collect();
+/// The scenario's steps between two points, followed by the faults, role changes and causes of the failure. If there
+/// are none of these, any trace lines will do.
+fn lines(scenario: &Script, report: &Report, (before, after): (Moment, Moment)) -> Vec<Line> {
+    let steps = scenario.steps.iter().map(|step| Line {
+        at: report.trace.fulfilment.origin + step.at,
+        member: None,
+        kind: "step",
+        words: step.action_in_words(),
+    });
+    let mut steps = Vec::from_iter(steps.filter(|it| it.at > before.at && it.at <= after.at));
+    let mut lines = steps.split_off(steps.len().saturating_sub(LINES));
+
     let causes = Vec::from_iter(Evidence::of(report).lines());
-    let bears = |line: &&&Line| causes.contains(*line) || line.is_general() && line.kind != "disk";
-    let mut lines: Vec<_> = all.iter().filter(bears).copied().collect();
-    if lines.is_empty() {
-        lines = all;
+    let rank = |line: &Line| (line.is_general(), causes.contains(&line));
+    let between = |line: &&Line| line.at > before.at && line.at <= after.at + LATE;
+    let mut traced = Vec::from_iter(report.trace.lines().iter().filter(between).enumerate());
+    let matters = |(_, line): &(usize, &Line)| rank(line) != (false, false);
+    if !lines.is_empty() || traced.iter().any(matters) {
+        traced.retain(matters);
     }
-    lines.split_off(lines.len().saturating_sub(LINES))
+    // A torn write has many disk lines among its causes, which get only the room that faults leave.
+    traced.sort_by_cached_key(|(_, line)| (line.kind == "fault", rank(line)));
+    let mut shown = traced.split_off(traced.len().saturating_sub(LINES));
+    shown.sort_by_key(|(position, _)| *position);
+    lines.extend(shown.into_iter().map(|(_, line)| line.clone()));
+    lines
 }
 
 /// A step starts up to this much late, because the simulator's timers have millisecond resolution.
 const LATE: Duration = Duration::from_millis(1);
-/// The maximum number of lines shown.
+/// The maximum number of steps shown, and of trace lines.
 const LINES: usize = 6;
 /// The length of the longest bar.
 const WIDTH: u32 = 40;
@@ -223,6 +238,20 @@ Exit codes: that of the failure, 2 if there is none, 130 if interrupted; otherwi
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn steps_and_faults_come_before_disk_lines() {
+        let text = "schema = 8\nduration = '3s'\nexpect = [{ at = '3s', lease = 7, present = true }]\n\
+            step = [{ at = '1s', kill = { member = 1, for = '100ms' } }, { at = '2s', grant = { lease = 8, ttl = '9s' } }]";
+        let scenario = Script::from_toml("a.toml", text).unwrap();
+        let testbed = crate::host::Testbed::new();
+        let report = testbed.run(&scenario, Job::Explain(&testbed.run(&scenario, Job::Plain)));
+        let moment = |ms| Moment { at: Duration::from_millis(ms), futures: 1, failed: 0 };
+        let lines = lines(&scenario, &report, (moment(900), moment(1_900)));
+        assert!(lines[0].words.starts_with("kill = "), "{lines:#?}");
+        assert_eq!(lines[1].kind, "fault", "{lines:#?}");
+        assert!(lines.iter().all(|line| line.kind != "disk"), "{lines:#?}");
+    }
 
     #[test]
     fn curve_without_decisive_point() {

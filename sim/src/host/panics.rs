@@ -9,6 +9,7 @@ use std::collections::VecDeque;
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::Once;
 
+use super::Shared;
 use crate::record::report::Panic;
 
 /// A payload can be caught and resumed later, so the locations of this many panics are kept.
@@ -42,6 +43,15 @@ pub(super) fn describe(payload: &(dyn Any + Send)) -> Panic {
     let message = text.or(payload.downcast_ref::<&str>().copied()).unwrap_or(NO_MESSAGE);
     let seen = RECENT.with_borrow(|all| all.iter().find(|it| it.message == message).cloned());
     seen.unwrap_or_else(|| without_location(message))
+}
+
+/// Ends the run at a task's panic. If it reached madsim, that would print a line, in each run of `shrink` and `why` too.
+pub(super) fn end_run(shared: &Shared, panic: Panic) {
+    if panic.is_of_testbed() {
+        resume(panic);
+    }
+    shared.world().panicked(panic);
+    shared.changed.notify_one();
 }
 
 /// Continues to unwind with a panic that was caught.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use lessor::MemberId;
 
-use super::Shared;
+use super::{Shared, panics};
 
 /// A task spins if it is polled this often without progress. A chunked apply or an index build yields once for each
 /// chunk, which is far less often.
@@ -16,7 +16,7 @@ const POLLS: u32 = 500_000;
 /// A task that is merely idle takes longer than this to be polled `POLLS` times.
 const WINDOW: Duration = Duration::from_secs(1);
 
-/// Runs a task of a member, and ends the run if the task spins.
+/// Runs a task of a member, and ends the run if the task spins or panics.
 pub(super) async fn detect<T>(
     shared: Shared,
     member: MemberId,
@@ -41,7 +41,11 @@ pub(super) async fn detect<T>(
         if is_parked {
             return Poll::Pending;
         }
-        task.as_mut().poll(cx)
+        panics::catch(|| task.as_mut().poll(cx)).unwrap_or_else(|panic| {
+            is_parked = true;
+            panics::end_run(&shared, panic);
+            Poll::Pending
+        })
     })
     .await
 }

@@ -196,18 +196,14 @@ impl Process {
         }
     }
 
-    /// Ends the run at a panic of the application. madsim would print a line for it, in each run of the shrinker too.
+    /// Ends the run at a panic of the application.
     fn report_panic<T>(&self, poll: impl FnOnce() -> Poll<T>) -> Poll<T> {
         if self.has_panicked.load(Ordering::Relaxed) {
             return Poll::Pending;
         }
         panics::catch(poll).unwrap_or_else(|panic| {
             self.has_panicked.store(true, Ordering::Relaxed);
-            if panic.is_of_testbed() {
-                panics::resume(panic);
-            }
-            self.shared.world().panicked(panic);
-            self.shared.changed.notify_one();
+            panics::end_run(&self.shared, panic);
             Poll::Pending
         })
     }

@@ -15,9 +15,11 @@ class Page {
 
   head() {
     const { header } = this.model;
-    document.title = `${header.name}: ${header.verdict}`;
+    const isUnmet = header.verdict === 'safety' && this.violation && !this.model.violations.length;
+    const verdict = isUnmet ? 'expectation failed' : header.verdict;
+    document.title = `${header.name}: ${verdict}`;
     $('name').textContent = header.name;
-    $('verdict').textContent = header.verdict;
+    $('verdict').textContent = verdict;
     $('verdict').className = header.verdict === 'clean' ? '' : 'bad';
     $('facts').textContent = `seed ${header.seed} · ${header.members.length} ${header.members.length === 1 ? 'member' : 'members'} · ${(this.model.end / SECOND).toFixed(0)} s · hash ${header.hash.slice(0, 12)}`;
     $('finding').textContent = header.findings[0] ?? '';
