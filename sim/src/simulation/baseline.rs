@@ -54,7 +54,7 @@ impl Runner {
             if is_denied && self.is_worth_reporting(failures, &warning.kind) {
                 let file = self.save(&scenario, &outcome);
                 let failure = self.explain(&scenario, &outcome, file, Some(&warning))?;
-                record_denied(self.invocation.seeds.start, &warning)?;
+                record_denied(self.invocation.seeds.start, &warning.kind, &warning)?;
                 failures.push((warning.kind, failure));
             }
         }
@@ -86,13 +86,20 @@ impl Runner {
                 "{finding}. If the condition needs a fault, add `.leave_out([{NEEDS_FAULT:?}])`"
             );
             if self.denial == Denial::All {
-                let invariant = Some(NEEDS_FAULT.to_owned());
-                failures.push((outcome.fingerprint, Failure { invariant, ..Failure::other(text) }));
+                failures.push((outcome.fingerprint, self.deny(NEEDS_FAULT, text)));
             } else {
                 self.warn_of_client(&text);
             }
         }
         Ok(())
+    }
+
+    /// Fails the test at a warning that has no scenario to replay, and records that for `bugs`.
+    fn deny(&self, kind: &str, text: String) -> Failure {
+        let recorded = record_denied(self.invocation.seeds.start, kind, &text);
+        recorded
+            .err()
+            .unwrap_or_else(|| Failure { invariant: Some(kind.to_owned()), ..Failure::other(text) })
     }
 
     fn report_gaps(&self, scenario: &Script, outcome: &Outcome) -> Result<(), Failure> {
@@ -107,8 +114,7 @@ impl Runner {
         let least = if self.tests_nothing(outcome) { Denial::Certain } else { Denial::All };
         if self.denial >= least && !gaps.is_empty() {
             let evidence = self.explanation(scenario, outcome)?.evidence;
-            let failure = Failure::other(format!("{}\n\n{evidence}", texts.join("\n")));
-            return Err(Failure { invariant: Some(gaps[0].1.kind.clone()), ..failure });
+            return Err(self.deny(&gaps[0].1.kind, format!("{}\n\n{evidence}", texts.join("\n"))));
         }
         texts.iter().for_each(|text| self.warn_of_client(text));
         Ok(())

@@ -186,13 +186,8 @@ const STATIC_CLIENT: &str = "The likely cause is a connection in a static, such 
 earlier process. Create it in the client's `main` and pass it on, or reset the static there.";
 
 /// Tells `bugs` that the test fails at this warning. The warning's kind stands for the violated property.
-pub(super) fn record_denied(seed: u64, warning: &Warning) -> Result<(), Failure> {
-    let kind = &warning.kind;
-    let record = Record::Failed {
-        seed,
-        id: kind.clone(),
-        title: kind.clone(),
-        finding: warning.to_string(),
-    };
+pub(super) fn record_denied(seed: u64, kind: &str, finding: &dyn ToString) -> Result<(), Failure> {
+    let record =
+        Record::Failed { seed, id: kind.into(), title: kind.into(), finding: finding.to_string() };
     record.write().map_err(Failure::other)
 }

@@ -59,7 +59,7 @@ impl Runner {
         for (seed, warning) in denied {
             if self.is_worth_reporting(failures, &warning.kind) {
                 println!("seed {seed}: {warning}");
-                record_denied(seed, &warning)?;
+                record_denied(seed, &warning.kind, &warning)?;
                 failures.push((warning.kind.clone(), self.report_warning(seed, &warning)?));
             }
         }

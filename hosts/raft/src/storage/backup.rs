@@ -44,9 +44,19 @@ impl BackupSource {
         self.capture(self.spools.create()).await
     }
 
+    /// Flushes the log into the store. Returns how many entries remain for want of a leader, if any.
+    ///
+    /// # Errors
+    ///
+    /// If the member has stopped.
+    pub async fn undecided_tail(&self) -> Result<Option<u64>, LogError> {
+        let Flush::UndecidedTail(entries) = self.group.flushed().await? else { return Ok(None) };
+        Ok(Some(entries))
+    }
+
     async fn capture<W: Write + Send + 'static>(&self, mut out: W) -> Result<W, LogError> {
         // A backup has no log, so the store must have what the log may have acknowledged.
-        if let Flush::UndecidedTail(entries) = self.group.flushed().await? {
+        if let Some(entries) = self.undecided_tail().await? {
             return Err(format!(
                 "it has no leader, and a backup would lack the last {entries} entries of its log; start a majority and \
                 repeat this. If they are lost for good, first start this lessor-server alone with --force-new-cluster; \

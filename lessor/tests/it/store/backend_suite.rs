@@ -46,6 +46,7 @@ enum Bug {
 #[derive(Clone, Default)]
 struct Content {
     leases: MemoryBackend,
+    /// A value of [`ByLease`] ends with `@` and its lease.
     values: BTreeMap<String, String>,
     starts: u64,
 }
@@ -144,6 +145,14 @@ impl Store {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let values = &mut self.cache.values;
         match (change, self.bug) {
+            (Change::Host(_, command), _) if command.items.is_empty() => {
+                let row = text(&command.payload);
+                let (key, value) = row.split_once('=').unwrap();
+                values.insert(key.into(), format!("{value}@{:?}", command.lease));
+            }
+            (Change::Write(Write::DeleteLease(id)), None) => {
+                values.retain(|_, value| !value.ends_with(&format!("@{:?}", Some(id))));
+            }
             (Change::Host(index, command), _) => {
                 let replaced = values.insert(text(command.items[0].key()), text(&command.payload));
                 self.replies.push((*index, replaced.unwrap_or_default().into()));
@@ -160,7 +169,9 @@ impl Store {
                 });
             }
             (Change::RangeDelete(delete), _) => {
-                values.retain(|key, _| !delete.items.contains(&Item::from(&**key)));
+                values.retain(|key, value| {
+                    value.contains('@') || !delete.items.contains(&Item::from(&**key))
+                });
             }
             (Change::Write(Write::DeleteItem(item)), Some(Bug::DetachDeletesValue)) => {
                 drop(values.remove(&text(item.key())));
@@ -257,6 +268,27 @@ impl HostValues<Store> for Values {
     }
 }
 
+/// Commands without items. The field is what the suite is told.
+struct ByLease(bool);
+
+impl HostValues<Store> for ByLease {
+    fn put(&self, key: &str, value: &str, lease: Option<LeaseId>) -> HostCommand {
+        HostCommand { lease, items: Vec::new(), payload: format!("{key}={value}").into() }
+    }
+
+    fn reply(&self, _: LogIndex, _: Option<&str>) -> Vec<u8> {
+        Vec::new()
+    }
+
+    fn get(&self, store: &mut Store, key: &str) -> Result<Option<String>, BackendError> {
+        Ok(store.cache.values.get(key).map(|it| it.rsplit_once('@').unwrap().0.to_owned()))
+    }
+
+    fn deletes_by_lease(&self) -> bool {
+        self.0
+    }
+}
+
 fn opener(bug: Option<Bug>) -> impl FnMut() -> Result<Store, BackendError> {
     let disk = Arc::<Mutex<Content>>::default();
     let lock = Arc::new(());
@@ -290,6 +322,16 @@ fn correct_stores_pass() {
     }
     let directory = tempfile::tempdir().unwrap();
     BackendSuite::new(|| RedbBackend::open(directory.path().join("leases.redb"))).run(0).unwrap();
+}
+
+#[test]
+fn store_may_delete_by_lease() {
+    let run = |bug, says_so| {
+        BackendSuite::new(opener(bug)).values(ByLease(says_so)).large_cases(false).run(0)
+    };
+    run(None, true).unwrap();
+    assert_eq!(run(None, false).unwrap_err().rule(), "apply");
+    assert_eq!(run(Some(Bug::KeepsValuesOfEndedLeases), true).unwrap_err().rule(), "apply");
 }
 
 #[test]

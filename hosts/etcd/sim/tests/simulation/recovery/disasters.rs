@@ -208,11 +208,20 @@ impl Cluster {
         }
     }
 
-    /// Backs up a restarting member, first without a leader, and then as soon as it knows one. It may refuse again only
-    /// if it has lost that leader.
+    /// Backs up a restarting member, first without a leader, and then as soon as it knows one. It may refuse at first only
+    /// if its log has an undecided tail, and again only if it has lost that leader.
     pub(crate) async fn back_up_during_restart(&mut self, machine: &Arc<Machine>) {
         self.must_start(machine, Start::Usual).await;
         let mut refusal = self.back_up(machine).await.err();
+        if let Some(error) = &refusal
+            && let Some(server) = machine.process().server()
+            && let Some(backups) = &server.backups
+            && matches!(machine.process().run(backups.undecided_tail()).await, Some(Ok(None)))
+            // A sole voter may have elected itself since.
+            && server.group.status().await.is_ok_and(|it| it.leader.is_none())
+        {
+            self.has_no_remedy::<()>(machine, error).await;
+        }
         self.others(machine).iter().for_each(|other| self.spawn(other, Start::Usual));
         for _ in 0..3 {
             let Some(server) = machine.process().server().filter(|_| refusal.is_some()) else {
