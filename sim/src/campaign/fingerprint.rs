@@ -35,7 +35,7 @@ pub fn fingerprint(report: &Report) -> String {
 
 /// Whether `report` has the fingerprint `goal`. All failed expectations share one, so `report` must also miss the first
 /// one of `original`, and in the same way.
-pub(super) fn fails_like(report: &Report, goal: &str, original: &Report) -> bool {
+pub(crate) fn fails_like(report: &Report, goal: &str, original: &Report) -> bool {
     let missed = &report.trace.fulfilment.missed;
     let is_repeated =
         |first: &Miss| missed.iter().any(|it| it.id == first.id && it.actual == first.actual);

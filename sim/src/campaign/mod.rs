@@ -26,4 +26,4 @@ pub(crate) mod summary;
 #[cfg(not(lessor_sim_no_cli))]
 pub mod why;
 
-pub(crate) use self::fingerprint::{EXPECTATION, fingerprint, property_of};
+pub(crate) use self::fingerprint::{EXPECTATION, fails_like, fingerprint, property_of};

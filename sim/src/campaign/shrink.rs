@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use lessor::{HostCommand, LeaseId, MemberId, Request, Ttl};
 
+pub(crate) use self::answers::add_answers;
 pub(crate) use self::goal::Goal;
 use super::{deadline, pool};
 pub use crate::compat::shrink::{Shrunk, shrink, shrink_by};
@@ -23,8 +24,10 @@ use crate::scenario::{
     NetworkSettings, PartName, Script, Signed, Span, Unsynced, Upkeep,
 };
 
+mod answers;
 mod goal;
 mod operation;
+mod slack;
 
 /// The time and threads that a search may use.
 #[derive(Clone, Debug)]
@@ -65,7 +68,9 @@ pub(crate) fn shrink_failure(
             ..Search::new(scenario, budget.jobs, over, &fails, progress)
         };
         search.cut_after(goal.failed_at());
-        search.run()
+        search.simplify();
+        search.add_slack();
+        search.finish()
     })
 }
 
@@ -77,7 +82,9 @@ pub(crate) fn shrink_script(
     progress: &dyn Fn(&Script),
 ) -> Shortest {
     deadline::within(budget.time, &budget.interrupted, |over| {
-        Search::new(scenario, budget.jobs, over, fails, progress).run()
+        let mut search = Search::new(scenario, budget.jobs, over, fails, progress);
+        search.simplify();
+        search.finish()
     })
 }
 
@@ -120,7 +127,7 @@ impl<'a> Search<'a> {
     }
 
     /// Simplifies until nothing changes or the budget is spent.
-    fn run(mut self) -> Shortest {
+    fn simplify(&mut self) {
         while !self.is_over() {
             let before = self.best.clone();
             self.each(explicit_recipes);
@@ -136,6 +143,9 @@ impl<'a> Search<'a> {
                 break;
             }
         }
+    }
+
+    fn finish(self) -> Shortest {
         Shortest { complete: !self.is_over(), tried: self.tried, scenario: self.best }
     }
 
@@ -162,6 +172,10 @@ impl<'a> Search<'a> {
 
     /// Accepts the candidate if it fails with any of its seeds, and keeps the first such seed.
     fn accepts(&mut self, candidate: &Script) -> bool {
+        self.accepts_if(candidate, self.fails)
+    }
+
+    fn accepts_if(&mut self, candidate: &Script, fails: Fails<'_>) -> bool {
         if *candidate == self.best || self.is_over() {
             return false;
         }
@@ -174,7 +188,6 @@ impl<'a> Search<'a> {
             Script { seed, ..candidate.clone() }
         };
         let found = AtomicU64::new(u64::MAX);
-        let fails = &self.fails;
         let over = &self.over;
         pool::each(self.jobs, |seed| {
             let more = seed < SEEDS.min(found.load(Ordering::Relaxed));
@@ -552,6 +565,7 @@ fn settings(scenario: &Script) -> Vec<Script> {
         change(&|s| _ = s.deployment.knobs.remove(name));
     }
     change(&|s| s.deployment.bridged = false);
+    change(&|s| s.deployment.late_roles = false);
     change(&|s| s.deployment.caches_failed_writes = false);
     change(&|s| s.deployment.linger = false);
     change(&|s| s.deployment.legacy = None);

@@ -1,19 +1,20 @@
 //! `cargo sim shrink`.
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
 
-use crate::campaign::EXPECTATION;
 use crate::campaign::batch::Replayed;
 use crate::campaign::seeds::fingerprint;
-use crate::campaign::shrink::{Budget, Shortest, shrink_failure};
+use crate::campaign::shrink::{Budget, Shortest, add_answers, shrink_failure};
+use crate::campaign::{EXPECTATION, fails_like};
 use crate::host::Job;
 use crate::record::evidence::Evidence;
 use crate::record::idle_faults::IdleFaults;
 use crate::record::picture::timeline;
-use crate::scenario::Script;
+use crate::scenario::{Instruction, Script};
 
 use super::Tool;
 use super::input::{generate_or_load, time};
@@ -32,7 +33,7 @@ pub(crate) struct ShrinkArgs {
     /// Writes the short scenario to this file [default: scenarios/found/PROPERTY-NAME.toml]
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
-    /// Stops after this time, such as 90, 1.5s or 10m, with the shortest scenario found; one last replay follows
+    /// Stops after this time, such as 90, 1.5s or 10m, with the shortest scenario found; a few replays follow
     #[arg(long, value_name = "TIME", default_value = "60s", value_parser = time)]
     time: Duration,
     /// How many candidates to replay at a time [default: one per core]
@@ -82,6 +83,13 @@ pub(crate) fn run(tool: &Tool, args: &ShrinkArgs) -> u8 {
         (first.report.violations.first(), first.report.trace.fulfilment.missed.first())
     {
         scenario.expect_only(miss.id);
+    } else {
+        // These answers may be wrong once other steps are gone. The result gets its own.
+        for step in &mut scenario.steps {
+            if let Instruction::Request { expected, .. } = &mut step.action {
+                *expected = None;
+            }
+        }
     }
     progress.say(&format!("violates {goal}, {size}"));
     let time = args.time.saturating_sub(first.wall);
@@ -124,6 +132,17 @@ fn finish(
     found.story =
         format!("Shrunk from {}, which {fails}, from {from} to {to}:\n{finding}", scenario.name);
     IdleFaults::of(&again).add_to(&mut found.story);
+    let mut spread = String::new();
+    // A scenario that is still long would overrun the time limit.
+    if shrunk.complete {
+        let others = Vec::from_iter(
+            OTHER_SEEDS.map(|seed| tool.testbed.run(&found.with_seed(seed), Job::Plain)),
+        );
+        let failed = others.iter().filter(|it| fails_like(it, goal, &again)).count();
+        let advice = if 2 * failed < others.len() { FRAGILE } else { "" };
+        spread = format!("the result fails on {failed} of {} other seeds{advice}\n", others.len());
+        add_answers(&mut found, &again, &others);
+    }
     let text = found.to_toml();
     let code = target.write(again.verdict().code(), &text);
     // The findings must name the lines of the new file.
@@ -142,7 +161,7 @@ fn finish(
     let command = &tool.called.command;
     let output = quote_path(output);
     print(&format!(
-        "{text}\n  {}\n{}  # timeline: {}\n{}{}\
+        "{text}\n  {}\n{}  # timeline: {}\n{}{}{spread}\
          {}: {from} → {to}, {members}, {} s; {} candidates, {how}\n",
         explained.findings().take(5).collect::<Vec<_>>().join("\n  "),
         Evidence::of(&explained).to_text("  | "),
@@ -155,6 +174,10 @@ fn finish(
     ));
     code
 }
+
+/// The search has tried the lowest seeds, which would flatter its result.
+const OTHER_SEEDS: Range<u64> = 100..120;
+const FRAGILE: &str = ", so a later version may pass it with the bug; test it with `fuzz FILE`";
 
 /// Describes a scenario's size.
 fn size(scenario: &Script) -> String {

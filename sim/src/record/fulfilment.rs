@@ -18,6 +18,8 @@ pub(crate) struct Fulfilment {
     pub(crate) origin: Duration,
     /// The positions of the steps that took effect.
     pub(crate) effective: BTreeSet<usize>,
+    /// When the request of the step at each index succeeded.
+    pub(crate) succeeded: BTreeMap<usize, Duration>,
     /// The expectations that were met, each with a caveat if it could not have failed.
     pub(crate) met: BTreeMap<ExpectId, Option<String>>,
     /// The failed expectations, the earliest first.
@@ -123,6 +125,14 @@ pub(crate) struct Miss {
     pub(crate) found: String,
     pub(crate) actual: Actual,
     pub(crate) service: Service,
+    /// The clients of a missed `holder`. Shrinking keeps them, since no fix gives a lock to a client that never asks.
+    pub(crate) contenders: BTreeSet<Contender>,
+}
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Contender {
+    HasAcquired(String),
+    Waits(String),
 }
 
 /// How well the cluster works. A dead one misses most expectations, so shrinking must not make this worse.

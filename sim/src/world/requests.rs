@@ -183,6 +183,8 @@ impl World {
                 } else if let Some(next) = next_page(request, answer) {
                     self.send_request(caller, Some(member), next, false);
                 } else if !self.has_ended() {
+                    let done = answer.is_ok().then(|| (step, self.now()));
+                    self.observers.fulfilment_mut().succeeded.extend(done);
                     self.check_answer(step);
                 }
             }

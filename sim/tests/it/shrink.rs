@@ -107,6 +107,38 @@ fn unmet_expectation_keeps_its_result() {
     assert!(words.contains("was answered not-found"), "{words}");
 }
 
+/// Returns what `shrink` prints about a file that misses an expectation.
+fn shrunk(body: &str) -> String {
+    let text = format!("schema = 8\nduration = '9s'\n{body}");
+    crate::file_campaign::Directory::with(&[("a.toml", &text)])
+        .sim("shrink a.toml -o b.toml --time 1h", 1)
+}
+
+#[test]
+fn missed_holder_keeps_its_clients() {
+    let printed = shrunk(
+        "step = [{ at = '1s', recipe = { client = 'app-1', op = 'lock', hold = '1h' } },\n\
+         { at = '2s', recipe = { client = 'app-2', op = 'lock', hold = '1h' } },\n\
+         { at = '2s', recipe = { client = 'app-3', op = 'lock', name = 'y' } },\n\
+         { at = '3s', client = { client = 'app-1', action = 'kill', lasts = '1h' } }]\n\
+         expect = [{ at = '4s', lock = 'x', holder = 'app-2' }]",
+    );
+    for part in ["app-1: acquires x", "app-2: lock \"x\"", "4 steps → 3 steps"] {
+        assert!(printed.contains(part), "{part}: {printed}");
+    }
+}
+
+#[test]
+fn result_has_answers_and_keeps_clear_of_start_up() {
+    let printed = shrunk(
+        "step = [{ at = '3s', grant = { lease = 7, ttl = '9s' } },\n\
+         { at = '5s', revoke = { lease = 7, answer = 'not-found' } }]",
+    );
+    assert!(!printed.contains("at = \"0s") && !printed.contains("ms\"\ngrant"), "{printed}");
+    assert_eq!(printed.matches("answer = \"ok\"").count(), 1, "{printed}");
+    assert!(printed.contains("fails on 20 of 20 other seeds\n"), "{printed}");
+}
+
 /// Stays runnable, and cancels the replay on its 100th poll.
 #[derive(Clone, Default)]
 struct BusyHost {

@@ -71,12 +71,16 @@ impl<'a> Goal<'a> {
             return false;
         }
         let report = replay(testbed, candidate, cancelled);
-        let keeps_service = |first: &Miss| {
+        let keeps_question = |first: &Miss| {
             let mut missed = report.trace.fulfilment.missed.iter();
-            missed.any(|it| it.id == first.id && it.service.is_as_good_as(first.service))
+            missed.any(|it| {
+                it.id == first.id
+                    && it.service.is_as_good_as(first.service)
+                    && it.contenders.is_superset(&first.contenders)
+            })
         };
         fails_like(&report, fingerprint, original)
-            && self.miss().is_none_or(keeps_service)
+            && self.miss().is_none_or(keeps_question)
             && !cancelled.load(Ordering::Relaxed)
     }
 

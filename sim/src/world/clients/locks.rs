@@ -1,6 +1,6 @@
 //! Which client holds each lock, and which wait for it. Elections and claimed items count as locks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use lessor::{Item, LogIndex};
 
@@ -8,6 +8,8 @@ use lessor::{Item, LogIndex};
 pub(crate) struct Locks {
     /// The client that last acquired each lock, with its token unless it has released the lock.
     holders: BTreeMap<Item, (usize, Option<LogIndex>)>,
+    /// Every client that has acquired each lock.
+    acquirers: BTreeMap<Item, BTreeSet<usize>>,
     /// The guards that clients have, by lock and token. A client that has not learnt of its loss still has one.
     guards: BTreeMap<(Item, LogIndex), usize>,
     /// The waiting clients with their locks, oldest wait first.
@@ -38,6 +40,7 @@ impl Locks {
     /// Records a lock's new holder, and returns the previous one.
     pub(super) fn acquire(&mut self, client: usize, lock: &Item, token: LogIndex) -> Option<usize> {
         self.end_wait(client, lock);
+        self.acquirers.entry(lock.clone()).or_default().insert(client);
         self.holders.insert(lock.clone(), (client, Some(token))).map(|(previous, _)| previous)
     }
 
@@ -76,6 +79,10 @@ impl Locks {
 
     pub(super) fn was_acquired(&self, lock: &Item) -> bool {
         self.holders.contains_key(lock)
+    }
+
+    pub(super) fn acquirers(&self, lock: &Item) -> impl Iterator<Item = usize> {
+        self.acquirers.get(lock).into_iter().flatten().copied()
     }
 
     pub(crate) fn waits(&self) -> impl Iterator<Item = Wait<'_>> {

@@ -32,6 +32,7 @@ pub use self::summary::{Severity, UNRENEWED_LEASE, Warning};
 use crate::generate::Survey;
 use crate::generate::draw::Draw;
 use crate::model::text::name_of_request;
+use crate::record::fulfilment::Contender;
 use crate::record::trace::shortened;
 use crate::scenario::Script;
 use crate::scenario::client_fault::{ClientFault, ClientWindow};
@@ -293,6 +294,14 @@ impl Clients {
     pub(crate) fn contenders(&self, lock: &Item) -> usize {
         let waits = |client| self.locks.waits().any(|it| it.client == client && it.lock == lock);
         (0..self.all.len()).filter(|it| self.locks.has_guard(*it, lock) || waits(*it)).count()
+    }
+
+    /// The clients that have acquired a lock at any time, and those that await it now.
+    pub(crate) fn contest(&self, lock: &Item) -> BTreeSet<Contender> {
+        let acquirers =
+            self.locks.acquirers(lock).map(|it| Contender::HasAcquired(self.name(it).into()));
+        let waits = self.locks.waits().filter(|it| it.lock == lock);
+        acquirers.chain(waits.map(|it| Contender::Waits(self.name(it.client).into()))).collect()
     }
 
     pub(crate) fn has_revoked(&self, lease: LeaseId) -> bool {

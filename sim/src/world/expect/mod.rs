@@ -1,6 +1,7 @@
 //! Checks a scenario's expectations, and records when their conditions became true.
 
 use std::cmp::Ordering;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use lessor::{Request, RequestError, Response};
@@ -15,7 +16,7 @@ use crate::judge::{Kind, Subject, Topic};
 use crate::model::text;
 use crate::record::fulfilment::{Actual, Miss, Service};
 use crate::scenario::variables::Selector;
-use crate::scenario::{AnswerKind, Condition, ScriptExpect};
+use crate::scenario::{AnswerKind, Condition, LockHolders, ScriptExpect};
 
 mod state;
 mod timing;
@@ -222,6 +223,13 @@ impl World {
         };
         let expected = wording::wanted(expect);
         let service = self.service();
+        let contenders = if let Condition::Lock(lock, LockHolders::Any | LockHolders::Only(_)) =
+            &expect.condition
+        {
+            self.clients.contest(lock)
+        } else {
+            BTreeSet::new()
+        };
         let miss = Miss {
             id: expect.id(),
             line: expect.line,
@@ -231,6 +239,7 @@ impl World {
             found,
             actual,
             service,
+            contenders,
         };
         self.record_miss(miss, subjects);
     }
@@ -252,6 +261,7 @@ impl World {
             found: format!("{request} was answered {}", answer.word()),
             actual: Actual::Answer(answer),
             service: self.service(),
+            contenders: BTreeSet::new(),
         };
         self.record_miss(miss, vec![Subject::Topic(Topic::Response)]);
     }
