@@ -237,6 +237,23 @@ fn no_snapshot_after_stop_mid_command() {
     assert_eq!(member.state(), None);
 }
 
+/// The response waits for a revoke that the stopped member will never finish.
+#[test]
+fn stop_mid_command_responds_to_renew() {
+    let mut member = leader();
+    commit(&mut member, [Command::Grant { id: id(1), ttl: Ttl::from_secs(30) }]);
+    for chunk in [0..1_000, 1_000..2_000] {
+        commit(&mut member, [Command::Attach { id: id(1), items: items(chunk) }]);
+    }
+    member.request(NOW, Ticket(1), Request::Renew { id: id(1) });
+    let Some(Output::Confirm(round)) = member.poll_output() else { panic!("no ReadIndex round") };
+    commit(&mut member, [Command::Revoke { id: id(1) }]);
+    member.handle_confirmed(NOW, round, Some(LogIndex(3)));
+    assert_eq!(answers(&mut member), []);
+    member.stop(NOW);
+    assert_eq!(answers(&mut member), [(Ticket(1), Err(RequestError::Unknown))]);
+}
+
 fn leader() -> Member {
     let mut member = Member::new(&Config::default(), &StateAt::default()).unwrap();
     member.handle_role(NOW, Role::Leader { term: Term(1), barrier: LogIndex(0) });
