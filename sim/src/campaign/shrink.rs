@@ -20,8 +20,8 @@ use crate::host::Testbed;
 use crate::scenario::operation::{Activity, Disruption, Operation, Workload};
 use crate::scenario::variables::is_member;
 use crate::scenario::{
-    Clocks, Configs, Crash, CrashWhen, DELAYS, Delays, Disks, Ending, Fault, Herd, Instruction,
-    NetworkSettings, PartName, Script, Signed, Span, Unsynced, Upkeep,
+    Clocks, Condition, Configs, Crash, CrashWhen, DELAYS, Delays, Disks, Ending, Fault, Herd,
+    Instruction, NetworkSettings, PartName, Script, Signed, Span, Unsynced, Upkeep,
 };
 
 mod answers;
@@ -380,6 +380,12 @@ fn weaker(scenario: &Script, position: usize) -> Vec<Script> {
         candidate
     };
     let step = &scenario.steps[position];
+    // With a shorter hold, a client would release its lock before the check, and no fix could pass.
+    let asks_for_holder =
+        scenario.expects.iter().any(|it| matches!(it.condition, Condition::Lock(..)));
+    if asks_for_holder && matches!(step.action.workload(), Some(Workload::Recipe(_))) {
+        return Vec::new();
+    }
     // A pause has a `for` of its own.
     let fits = |action: &Instruction| {
         step.downtime.is_none() || !matches!(action, Instruction::Fault(Fault::Pause { .. }))

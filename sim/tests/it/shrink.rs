@@ -123,9 +123,8 @@ fn missed_holder_keeps_its_clients() {
          { at = '3s', client = { client = 'app-1', action = 'kill', lasts = '1h' } }]\n\
          expect = [{ at = '4s', lock = 'x', holder = 'app-2' }]",
     );
-    for part in ["app-1: acquires x", "app-2: lock \"x\"", "4 steps → 3 steps"] {
-        assert!(printed.contains(part), "{part}: {printed}");
-    }
+    assert!(printed.contains("4 steps → 3 steps"), "{printed}");
+    assert_eq!(printed.matches("hold = \"1h\"").count(), 2, "{printed}");
 }
 
 #[test]

@@ -23,8 +23,8 @@ impl Search<'_> {
         if self.best.expects.is_empty() {
             (1..self.best.steps.len()).for_each(|position| self.lengthen(position, OTHER_MS));
         }
-        let seconds = self.best.duration.as_millis().div_ceil(1_000);
-        let duration = Duration::from_secs(seconds.try_into().unwrap_or(u64::MAX));
+        // The wait for the end gets a second or more.
+        let duration = Duration::from_secs(self.best.duration.as_secs() + 2);
         self.accepts(&Script { duration, ..self.best.clone() });
     }
 
