@@ -295,8 +295,10 @@ fn assert_same_scenario(actual: &str, expected: &str) {
 /// Gives each `inject` step its own name. Removes and returns the settings of `deployment` or of a `tune` step.
 fn to_current_schema(scenario: &mut Value) -> Value {
     let mut tuning = scenario.as_object_mut().unwrap().remove("deployment").unwrap_or(json!({}));
-    scenario["schema"] = 8.into();
-    if scenario.as_object_mut().unwrap().remove("forwards").is_none() {
+    // Schema 8 refuses an interval of 0.
+    let is_current = scenario.pointer("/config/retry_interval").is_none_or(|it| it != "0s");
+    scenario["schema"] = if is_current { 8 } else { 7 }.into();
+    if is_current && scenario.as_object_mut().unwrap().remove("forwards").is_none() {
         scenario["forwards"] = false.into();
     }
     scenario["step"].as_array_mut().unwrap().retain_mut(|step| {
