@@ -43,9 +43,20 @@ fn scenarios_load() {
         load(release, "scenario-late-commit.toml");
         load(release, "scenario-lose-lock.toml");
     }
-    load(V0_1_6, "scenario-roles.toml");
-    for name in ["scenario-roles.toml", "scenario-holders.toml", "scenario-ttls.toml"] {
-        load(V0_1_7, name);
+    // A file with ranges is written back as it is, so only its expectations show that it was understood.
+    for (release, name) in [
+        (V0_1_6, "scenario-roles.toml"),
+        (V0_1_7, "scenario-roles.toml"),
+        (V0_1_7, "scenario-holders.toml"),
+        (V0_1_7, "scenario-ttls.toml"),
+    ] {
+        let text = release.text(name);
+        assert_eq!(release.sim(&["replay", name, "--scenario"]), text);
+        let summary = release.sim(&["fuzz", name, "--seeds", "2"]);
+        assert_eq!(
+            summary.matches("was met in 2 of 2").count(),
+            text.matches("[[expect]]").count()
+        );
     }
 }
 
