@@ -60,7 +60,11 @@ impl Runner {
         }
         if outcome.is_vacuous {
             let text = format!("vacuous: {}: {}", file.display(), outcome.finding);
-            return Ok(Some(("vacuous".to_owned(), Failure::other(text))));
+            // A file without expectations claims nothing, and a fix may well have made its fault idle.
+            if !scenario.expects.is_empty() {
+                return Ok(Some(("vacuous".to_owned(), Failure::other(text))));
+            }
+            warn(&text);
         }
         for (_, checked) in &outcome.results.expectations {
             if let Status::Met { caveat: Some(why) } | Status::Skipped { why } = &checked.status {

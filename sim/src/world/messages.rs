@@ -287,16 +287,18 @@ impl World {
         }
     }
 
-    pub(crate) fn route_of(&self, pipe: &Pipe) -> Route {
+    pub(crate) fn route_of(&mut self, pipe: &Pipe) -> Route {
         let (from, to) = pipe.ends();
         let is_blocked = match pipe.peers() {
             Some((from, to)) => {
                 self.link_latency(from, to).and(self.link_latency(to, from)).is_none()
             }
-            None => {
-                self.clients.is_half_open(pipe)
-                    || !self.clients.held_for(self.now(), from, to).is_zero()
+            None if self.clients.is_half_open(pipe) => {
+                // A keep-alive probe, or a wait for a response, uses the connection without any data.
+                self.expose(&[from, to], Exposure::OldConnection);
+                true
             }
+            None => !self.clients.held_for(self.now(), from, to).is_zero(),
         };
         if is_blocked || !self.has_power(to) {
             Route::Silent

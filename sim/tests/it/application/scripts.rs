@@ -50,7 +50,8 @@ fn vacuous_file_fails() {
     let idle = "step = [{ at = '3s', client = { action = 'partition', lasts = '1h' } }]";
     let failure = standby(directory.path(), true).script(script(idle)).try_run().unwrap_err();
     assert!(failure.to_string().contains("took effect in 0 of 3"), "{failure}");
-    for (body, passes) in [(idle, false), (TAKEOVER, true)] {
+    let question = format!("{idle}\nexpect = [{{ at = '4s', primary = 'any' }}]");
+    for (body, passes) in [(&*question, false), (idle, true), (TAKEOVER, true)] {
         std::fs::write(directory.path().join("a.toml"), format!("{HEAD}{body}")).unwrap();
         assert_eq!(standby(directory.path(), true).seeds(0..0).try_run().is_ok(), passes);
     }
