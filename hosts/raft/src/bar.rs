@@ -44,27 +44,29 @@ impl Bar {
                 )
                 .advise_after("To roll back to a backup instead, at every member", Advice::Restore)
                 .advise_after(
-                    "If this is the original, and a copy or another group is in its way, stop those and",
+                    "If this is the original, and a copy or another group is in its way, stop those, move their files \
+                    away, and",
                     Advice::Resume,
                 ),
             Cause::StoreLost => diagnosis
                 .advise(Advice::ReplaceEmpty)
-                .advise_after("If that group is unrelated, stop it and", Advice::Resume),
+                .advise_after("If that group is unrelated, stop it, move its files away, and", Advice::Resume),
             Cause::Superseded => diagnosis
                 .advise(Advice::Rejoin)
-.advise_after("To read what only this store has,", Advice::ReadCopy)
-                .advise_after("If the recovery was a mistake, stop that group and", Advice::Resume),
+                .advise_after("To read what only this store has,", Advice::ReadCopy)
+                .advise_after("If the recovery was a mistake, stop that group, move its files away, and", Advice::Resume),
             Cause::StillServing => diagnosis
                 .advise_after("to stay with the old group,", Advice::Replace)
                 .advise_after("That loses any write since the recovery; to read those first,", Advice::ReadCopy)
                 .advise_after(
                     "To go on from this store, or if the old members have been emptied since, stop any that still has \
-                    its old store and",
+                    its old store, move that away, and",
                     Advice::Resume,
                 ),
             Cause::Diverged => diagnosis
                 .advise_after(
-                    "each may have writes that the other lacks. To keep this store's, stop all old members and",
+                    "each may have writes that the other lacks. To keep this store's, stop all old members, move \
+                    their files away, and",
                     Advice::Resume,
                 )
                 .advise_after("To give them up,", Advice::Replace),

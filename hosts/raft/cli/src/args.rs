@@ -62,7 +62,8 @@ pub(crate) enum Command {
         #[arg(long, value_name = "INDEX")]
         min_index: Option<u64>,
     },
-    /// Lets a member start again that has stopped because of a copy or a recovered group; stop those first
+    /// Lets a member start again that has stopped because of a copy or a recovered group; first stop those, and move
+    /// their files away
     Resume {
         /// The member's newest store, never an older copy; no process may have it open
         store: PathBuf,
