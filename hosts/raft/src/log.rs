@@ -205,6 +205,7 @@ impl<R: Runtime, T: Transport> RaftLog<R, T> {
             }
             Output::Address(member, address) => self.transport.set_address(member, address),
             Output::Disconnect(member) => self.transport.disconnect(member),
+            Output::Peers(peers) => self.transport.set_peers(&peers),
             Output::Job(job) => self.jobs.push_back(*job),
             Output::Save(batch) => {
                 let store = self.store.clone();

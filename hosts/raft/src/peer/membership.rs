@@ -182,14 +182,17 @@ impl Peer {
     /// Sends gossip to all known members. Followers exchange no Raft messages, so without it they would not know each
     /// other's stores.
     pub(super) fn gossip(&mut self) {
-        let own = self.node.raft.id;
-        let mut targets: BTreeSet<u64> = self.voters().all().collect();
-        // Before its first snapshot a learner knows only the directory, and a removed one may know no member to ask.
-        targets.extend(self.directory.iter().map(|(member, ..)| member));
-        targets.remove(&own);
-        for to in targets {
+        for to in self.known_peers() {
             self.outbox.push(Output::Send(MemberId(to), self.encode_gossip(to, None)));
         }
+    }
+
+    fn known_peers(&self) -> BTreeSet<u64> {
+        let mut peers: BTreeSet<u64> = self.voters().all().collect();
+        // Before its first snapshot a learner knows only the directory, and a removed one may know no member to ask.
+        peers.extend(self.directory.iter().map(|(member, ..)| member));
+        peers.remove(&self.node.raft.id);
+        peers
     }
 
     pub(super) fn encode_gossip(&self, to: u64, notice: Option<Notice>) -> Vec<u8> {
@@ -203,11 +206,15 @@ impl Peer {
         )
     }
 
-    pub(super) fn disconnect_removed(&mut self) {
+    pub(super) fn disconnect_non_members(&mut self) {
         for id in self.directory.removed() {
             if !self.voters().has(id) {
                 self.outbox.push(Output::Disconnect(MemberId(id)));
             }
+        }
+        // A joiner, or a member with an outdated list, finds its group only by dialling the configured addresses.
+        if self.voters().has(self.node.raft.id) && self.known_leader().is_some() {
+            self.outbox.push(Output::Peers(self.known_peers().into_iter().map(MemberId).collect()));
         }
     }
 

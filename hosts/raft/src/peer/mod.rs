@@ -211,7 +211,7 @@ impl Peer {
             self.gossip();
         }
         if now.is_multiple_of(10 * timeout) {
-            self.disconnect_removed();
+            self.disconnect_non_members();
             self.warn_of_absent_founders();
         }
         // A slow save makes a leader append a no-op, which would need the next checkpoint.

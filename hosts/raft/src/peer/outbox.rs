@@ -31,6 +31,8 @@ pub(crate) enum Output {
     Address(MemberId, String),
     /// The given member was removed.
     Disconnect(MemberId),
+    /// The group knows no peers but these.
+    Peers(Vec<MemberId>),
 }
 
 pub(super) struct Outbox {

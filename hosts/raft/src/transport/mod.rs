@@ -90,4 +90,10 @@ pub trait Transport: Send + 'static {
     fn disconnect(&mut self, member: MemberId) {
         let _ = member;
     }
+
+    /// Notes which peers the group has or has removed. Any other ID, such as one from before a recovery, need not be
+    /// redialled until there is a message for it. It is called repeatedly, while this member is in a group with a leader.
+    fn set_peers(&mut self, peers: &[MemberId]) {
+        let _ = peers;
+    }
 }

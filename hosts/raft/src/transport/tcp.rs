@@ -1,7 +1,7 @@
 //! The transport of [`open`](crate::open). A member sends to each peer over two connections: one for entries and
 //! snapshots, one for everything else.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
 use std::io;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -27,6 +27,8 @@ use crate::{codec, knobs};
 pub struct Tcp {
     dialer: Arc<Dialer>,
     peers: BTreeMap<MemberId, Lanes>,
+    /// The unreachable IDs outside the group. They have no lanes until a message or a handshake reopens those.
+    idle: BTreeSet<MemberId>,
     inbox: mpsc::Receiver<(MemberId, Inbound)>,
     /// The address of the last message's sender.
     last_sender: Arc<str>,
@@ -91,6 +93,7 @@ impl Tcp {
             route: Arc::new(Route::new(dialer.clone())),
             dialer,
             peers: BTreeMap::new(),
+            idle: BTreeSet::new(),
             inbox,
             last_sender: Arc::default(),
             outsiders: Outsiders::default(),
@@ -106,8 +109,9 @@ impl Tcp {
 
     fn learn(&mut self, peer: MemberId, source: Source, address: String) {
         if source == Source::Announced
-            && self.peers.len() >= MAX_PEERS
+            && self.peers.len() + self.idle.len() >= MAX_PEERS
             && !self.peers.contains_key(&peer)
+            && !self.idle.contains(&peer)
         {
             return warn!(
                 member = peer.0,
@@ -137,10 +141,17 @@ impl Tcp {
     }
 
     fn open_lanes(&mut self, peer: MemberId) {
+        self.idle.remove(&peer);
         let lane = |name| Lane::open(&self.dialer, peer, name);
         self.peers
             .entry(peer)
             .or_insert_with(|| Lanes { control: lane("control"), bulk: lane("bulk") });
+    }
+
+    fn reopen_if_idle(&mut self, peer: MemberId) {
+        if self.idle.contains(&peer) {
+            self.open_lanes(peer);
+        }
     }
 }
 
@@ -151,6 +162,7 @@ fn is_safe_for_any_member(message: &[u8]) -> bool {
 
 impl Transport for Tcp {
     fn send(&mut self, to: MemberId, message: Vec<u8>) {
+        self.reopen_if_idle(to);
         if let Some(Occupant { address, id }) = self.dialer.occupant(to)
             && self.peers.contains_key(&to)
             && (id == to || is_safe_for_any_member(&message))
@@ -165,6 +177,7 @@ impl Transport for Tcp {
     }
 
     fn send_bulk(&mut self, to: MemberId, message: Vec<u8>) {
+        self.reopen_if_idle(to);
         if let Some(lanes) = self.peers.get(&to) {
             lanes.bulk.send(message);
         }
@@ -228,5 +241,12 @@ impl Transport for Tcp {
     fn disconnect(&mut self, member: MemberId) {
         // If the member returns, its handshake reopens the lanes.
         self.peers.retain(|peer, lanes| *peer != member || !lanes.control.is_failing());
+    }
+
+    fn set_peers(&mut self, peers: &[MemberId]) {
+        let unused = self
+            .peers
+            .extract_if(.., |peer, lanes| !peers.contains(peer) && lanes.control.is_failing());
+        self.idle.extend(unused.map(|(peer, _)| peer));
     }
 }

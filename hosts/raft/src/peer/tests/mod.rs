@@ -106,6 +106,19 @@ fn mismatched_bootstrap_or_cluster_rejected() {
 }
 
 #[test]
+fn only_a_member_with_a_leader_stops_dialling_other_ids() {
+    let mut world = World::new(1);
+    world.heal();
+    world.cut_off = Some(3);
+    world.restart(3);
+    world.start(4, Vec::new());
+    world.run(200);
+    assert_eq!(world.machines[&1].redialled, Some(vec![MemberId(2), MemberId(3)]));
+    assert_eq!(world.machines[&3].redialled, None);
+    assert_eq!(world.machines[&4].redialled, None);
+}
+
+#[test]
 fn proposal_survives_failed_transfer() {
     let mut world = World::new(1);
     world.heal();

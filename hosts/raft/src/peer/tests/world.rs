@@ -77,6 +77,8 @@ pub(super) struct Machine {
     durable: u64,
     /// The last ReadIndex round that has succeeded.
     pub(super) confirmed: u64,
+    /// The only peers that the transport must redial, once it has been told.
+    pub(super) redialled: Option<Vec<MemberId>>,
 }
 
 #[derive(Clone, Copy)]
@@ -210,6 +212,7 @@ impl World {
             stored: durable,
             durable,
             confirmed: 0,
+            redialled: None,
         };
         self.machines.insert(member.0, machine);
         self.with(member.0, |_| {});
@@ -257,6 +260,15 @@ impl World {
                 );
             }
             Output::Event(event) => self.handle_event(MemberId(member), event),
+            Output::Peers(peers) => {
+                let voters = machine.peer.voters();
+                let is_listed = |id| id == member || peers.contains(&MemberId(id));
+                assert!(
+                    voters.has(member) && voters.all().all(is_listed),
+                    "expected member {member} to dial its whole group, but it dials only {peers:?}"
+                );
+                machine.redialled = Some(peers);
+            }
             Output::Address(..)
             | Output::Disconnect(_)
             | Output::Accepted(_)

@@ -129,3 +129,16 @@ async fn hung_look_ups_are_bounded_and_the_last_result_stands_in() {
     let mut peer = network.start(2, "b", &[]).await;
     assert!(reaches(&mut member, (2, &mut peer), 250).await);
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_id_outside_the_group_is_dialled_only_for_a_message() {
+    let network = Network::default();
+    let mut member = network.start(1, "a", &[(2, "outside"), (3, "late")]).await;
+    sleep(Duration::from_secs(1)).await;
+    member.set_peers(&[MemberId(3)]);
+    let mut outside = network.start(2, "outside", &[]).await;
+    let _late = network.start(3, "late", &[]).await;
+    sleep(Duration::from_secs(10)).await;
+    assert_eq!((network.connections_to("outside"), network.connections_to("late")), (0, 2));
+    assert!(reaches(&mut member, (2, &mut outside), 50).await);
+}
