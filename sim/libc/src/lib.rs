@@ -37,5 +37,5 @@ pub use self::options::{KeepAlive, Timeouts};
 pub use self::overrides::raise_sigterm;
 pub use self::process::{Call, Entered, Process, Settings, enter_simulation, forbid_exit};
 pub use self::socket::{Attempt, Backlog};
-pub use self::sys::fix_addresses;
+pub use self::sys::{can_fix_addresses, fix_addresses};
 pub use self::wire::{Options, Wire};

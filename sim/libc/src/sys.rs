@@ -34,8 +34,10 @@ pub(crate) fn socket_pair() -> io::Result<(UnixStream, UnixStream)> {
 #[expect(clippy::disallowed_methods, reason = "this runs before the simulation's process starts")]
 pub fn fix_addresses(command: &mut Command) {
     // glibc's cache hands a thread the blocks that it has freed, also those from the arena of another thread, whose
-    // layout depends on the scheduler. Without the cache a thread allocates only in its own arena. Later tunables win.
-    let mut tunables = std::ffi::OsString::from("glibc.malloc.tcache_count=0");
+    // layout depends on the scheduler. Without the cache a thread allocates only in its own arena. It gets one only
+    // below the limit on arenas, which `MALLOC_ARENA_MAX` may have lowered. Later tunables win.
+    let mut tunables =
+        std::ffi::OsString::from("glibc.malloc.tcache_count=0:glibc.malloc.arena_max=64");
     if let Some(own) = std::env::var_os("GLIBC_TUNABLES").filter(|own| !own.is_empty()) {
         tunables.push(":");
         tunables.push(own);
@@ -47,6 +49,16 @@ pub fn fix_addresses(command: &mut Command) {
             libc::personality(libc::ADDR_NO_RANDOMIZE as _);
             Ok(())
         });
+    }
+}
+
+/// Whether the system allows [`fix_addresses`] to turn the randomisation off. Docker's default seccomp profile does not.
+#[must_use]
+pub fn can_fix_addresses() -> bool {
+    // SAFETY: these calls take no pointer. They affect only this thread, and the second undoes the first.
+    unsafe {
+        let previous = libc::personality(libc::ADDR_NO_RANDOMIZE as _);
+        previous >= 0 && libc::personality(previous as _) >= 0
     }
 }
 

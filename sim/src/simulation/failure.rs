@@ -73,6 +73,10 @@ impl Failure {
         let causes = if !cfg!(tokio_unstable) {
             "tokio's `select!` and `watch` are deterministic only with `--cfg tokio_unstable`; add it to the rustflags \
              beside `--cfg madsim`. Otherwise look for state that outlives a run, or real I/O."
+        } else if is_isolated && is_personality_refused() {
+            "This system refuses `personality(ADDR_NO_RANDOMIZE)`, so each run has other addresses, with which ahash and \
+             others seed their hashes. In Docker, allow that call, or run with `--security-opt seccomp=unconfined`. If the \
+             runs still differ, look for files that outlive a run."
         } else if is_isolated {
             "Look for files that outlive a run, hashes of addresses, or a `spawn_blocking` that reads the clock or random \
              numbers."
@@ -89,6 +93,13 @@ impl Failure {
             show(other),
         ))
     }
+}
+
+fn is_personality_refused() -> bool {
+    #[cfg(all(tokio_unstable, target_os = "linux"))]
+    return !lessor_sim_libc::can_fix_addresses();
+    #[cfg(not(all(tokio_unstable, target_os = "linux")))]
+    false
 }
 
 /// Describes the circumstances of a failure, followed by the trace lines that led to it.

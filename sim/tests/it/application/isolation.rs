@@ -133,7 +133,14 @@ fn addresses_and_process_id_are_deterministic() {
         client.state(|_| ());
         Ok(())
     };
-    run(|it| it.process_per_seed().seeds(0..2), main).unwrap();
+    assert_prints_with(&[("MALLOC_ARENA_MAX", "2")], &[], || {
+        let result = run(|it| it.process_per_seed().seeds(0..2), main);
+        if lessor_sim_libc::can_fix_addresses() {
+            result.unwrap();
+        } else {
+            assert!(result.unwrap_err().to_string().contains("refuses `personality"));
+        }
+    });
 }
 
 #[test]
@@ -142,7 +149,10 @@ fn seed_process_keeps_the_callers_tunables() {
     const OWN: &str = "glibc.malloc.perturb=1";
     let main = async |_| {
         let tunables = std::env::var("GLIBC_TUNABLES").unwrap();
-        assert_eq!(tunables, format!("glibc.malloc.tcache_count=0:{OWN}"));
+        assert_eq!(
+            tunables,
+            format!("glibc.malloc.tcache_count=0:glibc.malloc.arena_max=64:{OWN}")
+        );
         Ok(())
     };
     let test = || run(Simulation::process_per_seed, main).unwrap();
