@@ -249,7 +249,7 @@ impl Search<'_> {
             .args(["--nocapture", "--quiet", "--exact", &test.function])
             .env("CARGO_MANIFEST_DIR", package.path());
         command.env(SEEDS, format!("{}..{}", seeds.start, seeds.end));
-        command.env("LESSOR_SIM_THREADS", "1").env(SHRINK, "0");
+        command.env(SHRINK, "0");
         let log = LogFile(self.kept.join(format!("{}.txt", test.name)));
         let count = seeds.end - seeds.start;
         let timeout = SEED_TIMEOUT * u32::try_from(count).unwrap_or(u32::MAX) + HANG_TIMEOUT;
