@@ -17,6 +17,8 @@ pub(super) struct Invocation {
     /// The scenario files to replay before the seeds.
     pub(super) files: Vec<PathBuf>,
     pub(super) seeds: Range<u64>,
+    /// Whether the environment selects a single seed, as a printed replay command does.
+    pub(super) replays_seed: bool,
     pub(super) threads: Option<u16>,
     pub(super) shrink_time: Duration,
     /// Where to stop in a debugger, in the only seed or else in the file.
@@ -43,7 +45,9 @@ impl Invocation {
         let package_root = PathBuf::from(env::var_os("CARGO_MANIFEST_DIR").unwrap_or_default());
         let regressions = package_root
             .join(regressions.unwrap_or_else(|| Path::new("sim-regressions").join(&name)));
-        let mut seeds = harness::chosen_seeds()?.unwrap_or(seeds);
+        let chosen = harness::chosen_seeds()?;
+        let replays_seed = chosen.as_ref().is_some_and(|it| it.end.saturating_sub(it.start) == 1);
+        let mut seeds = chosen.unwrap_or(seeds);
         if let Ok(text) = env::var(THREADS) {
             let invalid = |_| format!("{THREADS} is {text:?}; use a number from 1 to 65535");
             threads = Some(text.parse::<NonZeroU16>().map_err(invalid)?.get());
@@ -84,6 +88,7 @@ impl Invocation {
         Ok(Self {
             files,
             seeds,
+            replays_seed,
             threads,
             shrink_time,
             breakpoint,

@@ -116,7 +116,8 @@ impl Runner {
         if let Some(scenario) = failed_baseline {
             self.report_baseline(&scenario, &mut failures)?;
         }
-        let answered = self.question.as_ref().map_or(Ok(()), Question::conclude);
+        let answered =
+            self.question.as_ref().map_or(Ok(()), |it| it.conclude(self.invocation.replays_seed));
         Failure::combine(failures.into_iter().map(|(_, failure)| failure).collect())?;
         answered?;
         self.check_static_connections()?;

@@ -25,8 +25,9 @@ impl Question {
         results.count(&self.file, outcome.seed, &outcome.results);
     }
 
-    /// Prints the summary, and returns it as a failure if it is vacuous.
-    pub(super) fn conclude(&self) -> Result<(), Failure> {
+    /// Prints the summary, and returns it as a failure if it is vacuous. The replay of one seed is spared, because a step
+    /// need not take effect on every seed.
+    pub(super) fn conclude(&self, is_replay: bool) -> Result<(), Failure> {
         let mut results = self.results();
         if results.tally == 0 {
             return Ok(());
@@ -37,7 +38,11 @@ impl Question {
         let seeds = count(results.tally, "seed", "seeds");
         let text = format!("{} on {}, {seeds}\n{lines}", results.file, results.log);
         print!("{text}");
-        if results.is_vacuous() { Err(Failure::other(format!("vacuous: {text}"))) } else { Ok(()) }
+        if results.is_vacuous() && !is_replay {
+            Err(Failure::other(format!("vacuous: {text}")))
+        } else {
+            Ok(())
+        }
     }
 
     fn results(&self) -> MutexGuard<'_, FileResults<usize>> {
@@ -74,7 +79,7 @@ impl Runner {
         scenario.may_miss = true;
         scenario.duration += self.overtime;
         self.deployed.equip(&mut scenario);
-        self.fit(scenario).expect("another draw has fitted")
+        self.with_overtime(scenario)
     }
 
     pub(super) fn load(&self, file: &Path) -> Result<Script, String> {
@@ -110,10 +115,14 @@ impl Runner {
                 expect.line
             ));
         }
+        Ok(self.with_overtime(scenario))
+    }
+
+    fn with_overtime(&self, mut scenario: Script) -> Script {
         if let (Some(ending), Mode::Application) = (&scenario.ending, self.mode) {
             // The test may have added overtime since the file was saved.
             scenario.duration = scenario.duration.max(ending.at * 3 / 2 + self.overtime);
         }
-        Ok(scenario)
+        scenario
     }
 }

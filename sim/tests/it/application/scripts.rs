@@ -7,6 +7,7 @@ use std::sync::Arc;
 use lessor::concurrency::{Mutex, Session};
 use lessor_sim::scenario::Script;
 use lessor_sim::{Client, ClientError, Simulation};
+use test_support::printed::assert_prints_with;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::timeout;
 
@@ -48,6 +49,9 @@ fn idle_standby_fails_and_is_replayed() {
 fn vacuous_file_fails() {
     let directory = tempfile::tempdir().unwrap();
     let idle = "step = [{ at = '3s', client = { action = 'partition', lasts = '1h' } }]";
+    assert_prints_with(&[("LESSOR_SIM_SEEDS", "2..3")], &["took effect in 0 of 1"], || {
+        standby(directory.path(), true).script(script(idle)).run();
+    });
     let failure = standby(directory.path(), true).script(script(idle)).try_run().unwrap_err();
     assert!(failure.to_string().contains("took effect in 0 of 3"), "{failure}");
     let question = format!("{idle}\nexpect = [{{ at = '4s', primary = 'any' }}]");
