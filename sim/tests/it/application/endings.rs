@@ -13,7 +13,7 @@ use lessor_sim::host::{Options, Testbed};
 use lessor_sim::record::report::Verdict;
 use lessor_sim::scenario::Scenario;
 use lessor_sim::{Client, ClientError, Simulation};
-use test_support::printed::{assert_clean, assert_prints};
+use test_support::printed::{assert_clean, assert_prints, assert_prints_with};
 use tokio::task::{LocalSet, spawn_local, yield_now};
 use tokio::time::sleep;
 
@@ -304,6 +304,9 @@ fn final_condition_may_need_a_fault() {
     };
     assert_prints(&["needs-fault", "passed with warnings"], || simulation().deny_warnings().run());
     assert_clean(|| simulation().deny_all_warnings().leave_out(["needs-fault"]).run());
-    let failure = simulation().deny_all_warnings().try_run().unwrap_err();
-    assert_eq!(failure.invariant(), Some("needs-fault"), "{failure}");
+    let record = ["failed\t", "\tneeds-fault\tneeds-fault\t"];
+    assert_prints_with(&[("LESSOR_SIM_RESULTS", "/dev/stdout")], &record, || {
+        let failure = simulation().deny_all_warnings().try_run().unwrap_err();
+        assert_eq!(failure.invariant(), Some("needs-fault"), "{failure}");
+    });
 }
