@@ -25,6 +25,7 @@ pub(crate) fn add_answers(scenario: &mut Script, report: &Report, other_seeds: &
         let is_write = matches!(
             request,
             Request::Grant { .. }
+                | Request::GrantOnce { .. }
                 | Request::Revoke { .. }
                 | Request::Attach { .. }
                 | Request::Detach { .. }
