@@ -58,7 +58,7 @@ pub(crate) fn measure(
     interrupted: &Arc<AtomicBool>,
     done: impl Fn() + Sync,
 ) -> Vec<Moment> {
-    let mut scenario = scenario.drawn();
+    let mut scenario = scenario.clone();
     let goal = fingerprint(first);
     let violation = first.violations.first();
     let failed_at = first.failed_at();

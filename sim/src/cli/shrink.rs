@@ -14,7 +14,7 @@ use crate::host::Job;
 use crate::record::evidence::Evidence;
 use crate::record::idle_faults::IdleFaults;
 use crate::record::picture::timeline;
-use crate::scenario::{Instruction, Script};
+use crate::scenario::Script;
 
 use super::Tool;
 use super::input::{generate_or_load, time};
@@ -85,11 +85,7 @@ pub(crate) fn run(tool: &Tool, args: &ShrinkArgs) -> u8 {
         scenario.expect_only(miss.id);
     } else {
         // These answers may be wrong once other steps are gone. The result gets its own.
-        for step in &mut scenario.steps {
-            if let Instruction::Request { expected, .. } = &mut step.action {
-                *expected = None;
-            }
-        }
+        scenario.drop_answers(|_| true);
     }
     progress.say(&format!("violates {goal}, {size}"));
     let time = args.time.saturating_sub(first.wall);

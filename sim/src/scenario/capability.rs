@@ -59,6 +59,11 @@ pub(super) fn check_raft_election_timeout(timeout: Option<Duration>) -> Result<(
 }
 
 impl Script {
+    /// The election timeout that the file sets, or else the default of `lessor-raft`.
+    pub(crate) fn election_timeout(&self) -> Duration {
+        self.upkeep.election_timeout.unwrap_or(RAFT_ELECTION_TIMEOUT)
+    }
+
     /// The election timeout of `lessor-raft` in this scenario.
     pub(crate) fn raft_election_timeout(&self) -> Duration {
         let applies =

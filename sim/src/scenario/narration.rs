@@ -62,14 +62,17 @@ impl Script {
         herds.chain(recipes).reduce(|all, next| format!("{all}; {next}"))
     }
 
-    /// Names the intervals of 0, which only older schemas allow.
-    pub(crate) fn describe_raised_intervals(&self) -> BTreeSet<String> {
+    /// The keys of the intervals of 0, which only older schemas allow.
+    pub(crate) fn zero_intervals(&self) -> impl Iterator<Item = &'static str> {
         let configs = self.config.own.values().chain([&self.config.all]);
         let intervals = configs.flat_map(|it| {
             [("retry_interval", it.retry_interval), ("checkpoint_interval", it.checkpoint_interval)]
         });
-        let zero = intervals.filter(|(_, interval)| interval.is_zero());
-        zero.map(|(key, _)| format!("a `{key}` of 0s is raised to 1ms")).collect()
+        intervals.filter(|(_, interval)| interval.is_zero()).map(|(key, _)| key)
+    }
+
+    pub(crate) fn describe_raised_intervals(&self) -> BTreeSet<String> {
+        self.zero_intervals().map(|key| format!("a `{key}` of 0s is raised to 1ms")).collect()
     }
 
     /// Names the faults of clients' traffic that miss a herd's renews.

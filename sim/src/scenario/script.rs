@@ -114,7 +114,12 @@ impl Script {
     /// Drops all expectations except this one.
     pub(crate) fn expect_only(&mut self, id: ExpectId) {
         self.expects.retain(|expect| expect.id() == id);
-        for step in self.steps.iter_mut().filter(|step| step.answer_id() != Some(id)) {
+        self.drop_answers(|step| step.answer_id() != Some(id));
+    }
+
+    /// Expects no particular answer of the selected steps.
+    pub(crate) fn drop_answers(&mut self, is_selected: impl Fn(&ScriptStep) -> bool) {
+        for step in self.steps.iter_mut().filter(|step| is_selected(step)) {
             if let Instruction::Request { expected: answer, .. } = &mut step.action {
                 *answer = None;
             }

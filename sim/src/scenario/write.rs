@@ -38,7 +38,7 @@ pub(super) fn deployment(scenario: &Script) -> toml::Table {
 
 pub(super) fn to_toml(scenario: &Script) -> String {
     let mut text = story(scenario);
-    let is_current = scenario.describe_raised_intervals().is_empty();
+    let is_current = scenario.zero_intervals().next().is_none();
     let head = Fields::default()
         // Schema 7 is the last that allows an interval of 0.
         .field("schema", if is_current { SCHEMA } else { 7 })

@@ -8,7 +8,7 @@ use lessor::{MemberId, Request};
 use super::World;
 use super::parts::calls::Caller;
 use crate::env::etcd_client::{Output, Reach, Servers};
-use crate::scenario::{FaultKind, RAFT_ELECTION_TIMEOUT};
+use crate::scenario::FaultKind;
 
 impl World {
     pub(super) fn run_stream(&mut self, number: usize, renew: Request) {
@@ -16,11 +16,7 @@ impl World {
         let servers = Servers {
             count: self.scenario.members,
             forward: self.scenario.forwards && self.parts().has_handle,
-            election_timeout: self
-                .scenario
-                .upkeep
-                .election_timeout
-                .unwrap_or(RAFT_ELECTION_TIMEOUT),
+            election_timeout: self.scenario.election_timeout(),
         };
         let reach = BTreeMap::from_iter(self.machines.ids().map(|it| (it, self.reach(it))));
         let (output, timeout) = self.herds.poll_stream(now, number, servers, &|it| reach[&it]);

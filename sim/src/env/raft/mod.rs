@@ -185,11 +185,16 @@ impl Raft {
         self.advance(now);
     }
 
-    /// Makes a member campaign in a new term.
+    /// Makes a member campaign in a new term; with late roles, even the leader.
     pub fn elect(&mut self, now: Duration, candidate: MemberId) {
         if self.peer(candidate).is_running() {
             self.step_down_silently(now, candidate);
         }
+        self.campaign(now, candidate);
+    }
+
+    /// Handles a member's request to campaign, which changes nothing at a leader.
+    pub fn campaign(&mut self, now: Duration, candidate: MemberId) {
         let peer = self.peer_mut(candidate);
         if !peer.is_running() || matches!(peer.role, PeerRole::Leader(_)) {
             let why =
@@ -274,15 +279,6 @@ impl Raft {
             self.events.push_back((member, LogEvent::Confirmed { confirmation, committed: None }));
         }
         self.advance(now);
-    }
-
-    /// Handles a member's request to campaign.
-    pub fn campaign(&mut self, now: Duration, member: MemberId) {
-        if self.peer_mut(member).leader().is_some() && self.has_late_roles {
-            // Only the scenario makes a leader begin another term.
-            return;
-        }
-        self.elect(now, member);
     }
 
     /// Handles a member's request to step down.

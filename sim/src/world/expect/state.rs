@@ -8,7 +8,7 @@ use lessor::{Instant, LeaseId, MemberId};
 
 use crate::model::State;
 use crate::record::fulfilment::{Actual, Share};
-use crate::scenario::{Condition, LockHolders, RAFT_ELECTION_TIMEOUT};
+use crate::scenario::{Condition, LockHolders};
 use crate::world::World;
 use crate::world::parts::calls::Caller;
 use crate::world::parts::expectations::Availability;
@@ -105,9 +105,7 @@ impl World {
         let lost_at = self.expectations.quorum_lost_at?;
         let stays =
             self.log.is_modelled() || self.machines.process(self.running_leader()?).is_paused();
-        stays.then(|| {
-            lost_at + self.scenario.upkeep.election_timeout.unwrap_or(RAFT_ELECTION_TIMEOUT)
-        })
+        stays.then(|| lost_at + self.scenario.election_timeout())
     }
 
     pub(super) fn watch_quorum(&mut self) {
@@ -188,7 +186,7 @@ impl World {
         })
     }
 
-    /// The same for a herd's client, which has no deadline while its guard or its stream keeps one.
+    /// Records until when a herd's client relies on its lease. It has no deadline while its guard or its stream keeps one.
     pub(in crate::world) fn herd_client_relies(&mut self, number: usize, until: Option<Instant>) {
         let Some(guarantees) = &mut self.expectations.guarantees else { return };
         let now = self.run.now();
