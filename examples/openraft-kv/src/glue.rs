@@ -67,8 +67,6 @@ async fn run(
     running: &watch::Sender<Option<Raft>>,
 ) -> Result<(), Error> {
     let config = Config {
-        // Rule `new-term`. By default openraft resumes a restarted leader in its old term.
-        enable_leader_restore: Some(cfg!(feature = "resumed-term")),
         enable_pre_vote: Some(true),
         heartbeat_interval: 250,
         election_timeout_min: 1_000,

@@ -80,8 +80,7 @@ async fn log_keeps_its_contract() {
     let pace = Duration::from_millis(20);
     let result = group_suite(&TokioRuntime::new(), Cluster::new(0), pace, 1).await;
     let broken = result.as_ref().err().map(|violation| violation.rule());
-    let resumes = cfg!(feature = "resumed-term").then_some("new-term");
-    let expected = resumes.or(cfg!(feature = "local-read-index").then_some("read-index"));
+    let expected = cfg!(feature = "local-read-index").then_some("read-index");
     assert_eq!(broken, expected, "{:?}", result.err().map(|it| it.to_string()));
 }
 
