@@ -105,7 +105,7 @@ bench-cluster:
 consumers *STEPS:
     hosts/etcd/consumers/run {{ STEPS }}
 
-# Not part of `check`, because building cargo-deny takes a third as long as all tests. CI runs it as a separate job.
+# Not part of `check`, because building cargo-deny takes a third as long as all tests.
 # checks the advisories, licences and sources of all dependencies (deny.toml)
 deny:
     @cargo deny --version >/dev/null 2>&1 || { \

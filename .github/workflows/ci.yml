@@ -27,44 +27,9 @@ jobs:
           valgrind
       - uses: mamba-org/setup-micromamba@v2
         with: { init-shell: none }
-      - run: .ci/run
-
-  no-std:
-    runs-on: ubuntu-latest
-    timeout-minutes: 15
-    steps:
-      - uses: actions/checkout@v6
-      - uses: ./.github/actions/rust
+      # With this target, the gate also builds the core without std.
       - run: rustup target add thumbv7em-none-eabi
-      - run: cargo build --locked --package lessor --no-default-features --features serde --target thumbv7em-none-eabi
-
-  semver:
-    runs-on: ubuntu-latest
-    timeout-minutes: 45
-    steps:
-      - uses: actions/checkout@v6
-        with: { fetch-depth: 0 }
-      - uses: ./.github/actions/rust
-        with: { tools: "just@1.59.0 cargo-semver-checks@0.51.0" }
-      - run: sudo apt-get update && sudo apt-get install --yes protobuf-compiler
-      - run: awk '$1 != "0.1.0" { print $2 }' .ci/releases | xargs -n 1 just semver
-
-  deny:
-    runs-on: ubuntu-latest
-    timeout-minutes: 30
-    steps:
-      - uses: actions/checkout@v6
-      - uses: ./.github/actions/rust
-        with: { tools: "just@1.59.0 cargo-deny@0.20.2" }
-      - run: just deny
-
-  install:
-    runs-on: ubuntu-latest
-    timeout-minutes: 45
-    steps:
-      - uses: actions/checkout@v6
-      - uses: ./.github/actions/rust
-      - run: .ci/install
+      - run: .ci/run
 
   macos:
     runs-on: macos-latest

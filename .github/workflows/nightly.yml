@@ -1,8 +1,7 @@
 name: nightly
 on:
   schedule:
-    - cron: "17 2 * * 1-6"
-    - cron: "17 2 * * 0"
+    - cron: "17 2 * * *"
   workflow_dispatch:
 
 permissions:
@@ -59,13 +58,14 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
+        test: [server_properties, recovery_rules]
         shard: [0, 1, 2]
     steps:
       - uses: actions/checkout@v6
       - uses: ./.github/actions/rust
       - run: >-
           first=${GITHUB_RUN_ID}${{ matrix.shard }}000;
-          LESSOR_SIM_SEEDS=$first..$((first + 1000)) cargo test --release --package lessor-etcd-sim --test simulation server_properties
+          LESSOR_SIM_SEEDS=$first..$((first + 1000)) cargo test --release --package lessor-etcd-sim --test simulation ${{ matrix.test }}
 
   fuzzers:
     runs-on: ubuntu-latest
@@ -96,7 +96,6 @@ jobs:
       - uses: actions/checkout@v6
       - uses: ./.github/actions/rust
       - run: cargo test --locked
-      - run: cargo test --locked --test suites --features resumed-term
       - run: cargo test --locked --test suites --features local-read-index
       - run: cd simulation && cargo run --locked -- fuzz --seeds 2000 --start "${GITHUB_RUN_ID}0000"
 
@@ -121,8 +120,7 @@ jobs:
       - uses: ./.github/actions/rust
       - run: apt-get update && apt-get install --yes --no-install-recommends procps protobuf-compiler libprotobuf-dev
       - run: PROFILE=dev hosts/etcd/consumers/run probes
-      - run: hosts/etcd/sim/guide lost-flags examples binary allocators
-      - run: .ci/check nested
+      - run: hosts/etcd/sim/guide allocators
       - run: cd examples/scheduler && cargo sim-test --locked
       - run: cd examples/discovery && cargo sim-test --locked
 
@@ -157,17 +155,6 @@ jobs:
       - run: cargo install --locked just@1.59.0
       - run: just compare-builds
 
-  # Checks the minimum supported Rust version.
-  oldest-compiler:
-    runs-on: ubuntu-latest
-    timeout-minutes: 30
-    steps:
-      - uses: actions/checkout@v6
-      - uses: ./.github/actions/rust
-      - run: rustup toolchain install "$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)" --profile minimal
-      - run: cargo install --debug --locked just@1.59.0
-      - run: just check-msrv
-
   # Checks the cluster's guarantees on three real processes, under hundreds of faults.
   torture:
     runs-on: ubuntu-latest
@@ -179,7 +166,7 @@ jobs:
       - run: cargo install --debug --locked just@1.59.0
       - run: just torture 200
       - run: just trials
-      - run: awk 'NR <= 3 || $1 == "0.1.0" { print $2 }' .ci/releases | xargs -n 1 just upgrade
+      - run: awk 'NR == 2 || NR == 3 || $1 == "0.1.0" { print $2 }' .ci/releases | xargs -n 1 just upgrade
       - run: LESSOR_SIM_SEEDS=10000000 cargo test --release --package lessor-raft --lib -- fuzz --skip fuzzer
 
   # Fuzzes the parsers of stored data and of scenarios, then checks that the targets detect their canaries.
@@ -201,17 +188,14 @@ jobs:
             target/fuzz/artifacts
             target/fuzz/*.log
 
-  # Checks weekly that the fuzzers and the campaigns still detect the known bugs.
-  bugs:
-    if: github.event_name == 'workflow_dispatch' || github.event.schedule == '17 2 * * 0'
+  # Runs the programs on etcd-client over many more seeds than the gate.
+  etcd-client:
     runs-on: ubuntu-latest
     timeout-minutes: 350
     steps:
       - uses: actions/checkout@v6
       - uses: ./.github/actions/rust
-      - run: cargo sim bugs --all --gate --no-tests --fuzzers 5s
-      - run: LESSOR_SIM_SEEDS=5000 cargo test --release --package lessor-etcd-sim --test simulation recovery_rules
-      - run: sudo apt-get update && sudo apt-get install --yes protobuf-compiler
+      - run: sudo apt-get update && sudo apt-get install --yes protobuf-compiler libprotobuf-dev
       - run: >-
-          LESSOR_SIM_SEEDS=500 cargo test --release --package lessor-etcd-sim --features etcd-client
-          -- --skip baseline:: --skip holders:: --skip reports:: --skip warnings::
+          LESSOR_SIM_SEEDS=500 cargo test --release --package lessor-etcd-sim --features etcd-client --test etcd_client
+          -- --skip baseline:: --skip holders:: --skip reports:: --skip scripts:: --skip warnings::

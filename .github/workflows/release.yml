@@ -26,16 +26,17 @@ jobs:
     name: ${{ matrix.program.bin }} for ${{ matrix.platform.target }}
     needs: draft
     runs-on: ${{ matrix.platform.runner }}
+    container: ${{ matrix.platform.image }}
     timeout-minutes: 60
     permissions:
       contents: write
     strategy:
       fail-fast: false
       matrix:
-        # Native runners, so that each binary can be run. The Ubuntu version sets the minimum glibc.
+        # Native runners, so that each binary can be run. The image has an older glibc than its runner.
         platform:
-          - { target: x86_64-unknown-linux-gnu, runner: ubuntu-24.04 }
-          - { target: aarch64-unknown-linux-gnu, runner: ubuntu-24.04-arm }
+          - { target: x86_64-unknown-linux-gnu, runner: ubuntu-24.04, image: "rust:1-bookworm" }
+          - { target: aarch64-unknown-linux-gnu, runner: ubuntu-24.04-arm, image: "rust:1-bookworm" }
           - { target: x86_64-apple-darwin, runner: macos-15-intel }
           - { target: aarch64-apple-darwin, runner: macos-15 }
         # RUSTFLAGS replaces the flags of .cargo/config.toml even if it is empty, so only the simulator gets madsim.
@@ -47,6 +48,11 @@ jobs:
       - uses: actions/checkout@v6
         with: { persist-credentials: false }
       - uses: ./.github/actions/rust
+      - name: Install what the upload needs
+        if: runner.os == 'Linux'
+        run: |
+          apt-get update && apt-get install --yes --no-install-recommends gh jq
+          git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: taiki-e/upload-rust-binary-action@v1
         with:
           bin: ${{ matrix.program.bin }}
@@ -62,3 +68,9 @@ jobs:
           RUSTFLAGS: ${{ matrix.program.rustflags }}
       - name: Smoke-test the binary
         run: target/${{ matrix.platform.target }}/release/${{ matrix.program.bin }} ${{ matrix.program.smoke }}
+      - name: Check that the binary needs at most glibc 2.35, as in Ubuntu 22.04
+        if: runner.os == 'Linux'
+        run: |
+          minor=$(objdump -p target/${{ matrix.platform.target }}/release/${{ matrix.program.bin }} | grep -oP 'GLIBC_2\.\K\d+' | sort -n | tail -n 1)
+          echo "it needs glibc 2.$minor"
+          [ "$minor" -le 35 ]
