@@ -188,7 +188,7 @@ jobs:
             target/fuzz/artifacts
             target/fuzz/*.log
 
-  # Runs the programs on etcd-client over many more seeds than the gate.
+  # Runs the programs on etcd-client over many more seeds than the gate. The skipped tests replay one fault each.
   etcd-client:
     runs-on: ubuntu-latest
     timeout-minutes: 350
@@ -198,4 +198,4 @@ jobs:
       - run: sudo apt-get update && sudo apt-get install --yes protobuf-compiler libprotobuf-dev
       - run: >-
           LESSOR_SIM_SEEDS=500 cargo test --release --package lessor-etcd-sim --features etcd-client --test etcd_client
-          -- --skip baseline:: --skip holders:: --skip reports:: --skip scripts:: --skip warnings::
+          -- --skip baseline:: --skip holders:: --skip reports:: --skip warnings:: --skip stalled_leader
