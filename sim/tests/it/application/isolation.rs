@@ -129,7 +129,7 @@ fn addresses_and_process_id_are_deterministic() {
         let blocks = Vec::from_iter((1..=1_024).map(Vec::<u8>::with_capacity));
         let addresses =
             blocks.iter().fold(0, |hash: usize, it| hash.rotate_left(1) ^ it.as_ptr().addr());
-        tracing::info!(id = std::process::id(), addresses);
+        tracing::info!(id = std::process::id(), first = blocks[0].as_ptr().addr(), addresses);
         client.state(|_| ());
         Ok(())
     };
