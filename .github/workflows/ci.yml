@@ -31,6 +31,18 @@ jobs:
       - run: rustup target add thumbv7em-none-eabi
       - run: .ci/run
 
+  # `just release` checks only against the last two releases.
+  semver:
+    runs-on: ubuntu-latest
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v6
+        with: { fetch-depth: 0 }
+      - uses: ./.github/actions/rust
+        with: { tools: "just@1.59.0 cargo-semver-checks@0.51.0" }
+      - run: sudo apt-get update && sudo apt-get install --yes protobuf-compiler
+      - run: awk '$1 != "0.1.0" { print $2 }' .ci/releases | xargs -n 1 just semver
+
   macos:
     runs-on: macos-latest
     timeout-minutes: 90
