@@ -50,7 +50,10 @@ impl Bar {
                 ),
             Cause::StoreLost => diagnosis
                 .advise(Advice::ReplaceEmpty)
-                .advise_after("If that group is unrelated, stop it, move its files away, and", Advice::Resume),
+                .advise_after(
+                    "If that group is unrelated, stop it, never start it with these addresses again, and",
+                    Advice::Resume,
+                ),
             Cause::Superseded => diagnosis
                 .advise(Advice::Rejoin)
                 .advise_after("To read what only this store has,", Advice::ReadCopy)
