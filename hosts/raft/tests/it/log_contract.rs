@@ -1,7 +1,7 @@
 //! The Raft log passes the contract suite of `Log`.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
@@ -17,11 +17,15 @@ const TICK: Duration = Duration::from_millis(10);
 
 type Message = (MemberId, Vec<u8>);
 
+/// The peers that each member has last given to its transport.
+type Peers = Arc<Mutex<BTreeMap<MemberId, Vec<MemberId>>>>;
+
 /// Channels between the members.
 struct Channels {
     member: MemberId,
     inbox: UnboundedReceiver<Message>,
     others: BTreeMap<MemberId, UnboundedSender<Message>>,
+    peers: Peers,
 }
 
 impl Transport for Channels {
@@ -32,9 +36,17 @@ impl Transport for Channels {
     async fn recv(&mut self) -> Message {
         self.inbox.recv().await.unwrap()
     }
+
+    fn set_peers(&mut self, peers: &[MemberId]) {
+        self.peers.lock().unwrap().insert(self.member, peers.to_vec());
+    }
 }
 
-fn group(members: u64, seed: u64) -> Vec<(MemberId, RaftLog<TokioRuntime, Channels>)> {
+fn group(
+    members: u64,
+    seed: u64,
+    peers: &Peers,
+) -> Vec<(MemberId, RaftLog<TokioRuntime, Channels>)> {
     let founders: Vec<MemberId> = (1..=members).map(MemberId).collect();
     let (senders, inboxes): (Vec<_>, Vec<_>) = founders.iter().map(|_| unbounded_channel()).unzip();
     let others: BTreeMap<_, _> = founders.iter().copied().zip(senders).collect();
@@ -43,7 +55,7 @@ fn group(members: u64, seed: u64) -> Vec<(MemberId, RaftLog<TokioRuntime, Channe
         let founders = founders.clone();
         let seed = seed * 10 + member.0;
         let settings = Settings { member, founders, group: 1, election_ticks: 10, keep: 20, seed };
-        let transport = Channels { member, inbox, others: others.clone() };
+        let transport = Channels { member, inbox, others: others.clone(), peers: peers.clone() };
         let database = Database::builder().create_with_backend(InMemoryBackend::new()).unwrap();
         let log = RaftLog::open(TokioRuntime::new(), transport, Arc::new(database), settings, TICK);
         (member, log.unwrap())
@@ -54,11 +66,18 @@ fn group(members: u64, seed: u64) -> Vec<(MemberId, RaftLog<TokioRuntime, Channe
 #[tokio::test(start_paused = true)]
 async fn raft_log_contract() {
     for (members, seed) in [(1, 1), (2, 2), (3, 3), (3, 4), (5, 5)] {
-        let logs = group(members, seed);
+        let logs = group(members, seed, &Peers::default());
         let checker = log_suite(&TokioRuntime::new(), logs, TICK, seed).await;
         let checker = checker.unwrap_or_else(|breach| panic!("{members} members: {breach}"));
         assert!(checker.committed() > 50, "{} proposals of {members} members", checker.committed());
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn transport_learns_its_peers() {
+    let peers = Peers::default();
+    log_suite(&TokioRuntime::new(), group(3, 1, &peers), TICK, 1).await.unwrap();
+    assert_eq!(peers.lock().unwrap().get(&MemberId(1)), Some(&vec![MemberId(2), MemberId(3)]));
 }
 
 /// Always has another message, each of which takes a millisecond.
