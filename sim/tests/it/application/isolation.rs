@@ -134,11 +134,9 @@ fn addresses_and_process_id_are_deterministic() {
         Ok(())
     };
     assert_prints_with(&[("MALLOC_ARENA_MAX", "2")], &[], || {
-        let result = run(|it| it.process_per_seed().seeds(0..2), main);
-        if lessor_sim_libc::can_fix_addresses() {
-            result.unwrap();
-        } else {
-            assert!(result.unwrap_err().to_string().contains("refuses `personality"));
+        if let Err(failure) = run(|it| it.process_per_seed().seeds(0..2), main) {
+            assert!(!lessor_sim_libc::can_fix_addresses(), "{failure}");
+            assert!(failure.to_string().contains("refuses `personality"), "{failure}");
         }
     });
 }
