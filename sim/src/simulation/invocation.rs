@@ -17,7 +17,8 @@ pub(super) struct Invocation {
     /// The scenario files to replay before the seeds.
     pub(super) files: Vec<PathBuf>,
     pub(super) seeds: Range<u64>,
-    /// Whether the environment selects a single seed, as a printed replay command does.
+    /// Whether the environment selects a single seed, as a printed replay command does. That seed need not reach what
+    /// the test requires of only some seeds.
     pub(super) replays_seed: bool,
     pub(super) threads: Option<u16>,
     pub(super) shrink_time: Duration,

@@ -382,7 +382,7 @@ impl<S: Debug + Send + 'static> Simulation<S> {
 
     /// Requires that some seed reaches a situation, such as a failover, without which the invariants would prove
     /// little. The condition is evaluated after every access to the state. It is not required if only saved failures
-    /// are replayed.
+    /// are replayed, or if `LESSOR_SIM_SEEDS` selects a single seed.
     pub fn sometimes(
         self,
         name: &str,

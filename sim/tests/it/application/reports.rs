@@ -3,6 +3,7 @@
 use lessor::concurrency::{Mutex, Session};
 use lessor::driver::WatchEvent;
 use lessor_sim::Simulation;
+use test_support::printed::assert_prints_with;
 use tokio::time::sleep;
 
 use super::{SECOND, replay};
@@ -115,6 +116,21 @@ fn situation_must_be_reached() {
     simulation().sometimes("restarts", |starts, _| *starts > 1).run();
     let failure = simulation().sometimes("never", |starts, _| *starts > 99).try_run().unwrap_err();
     assert_eq!(failure.invariant(), Some("never"), "{failure}");
+}
+
+#[test]
+fn replayed_seed_may_miss_a_situation() {
+    for (seeds, missed) in [("3..4", None), ("3..5", Some("never"))] {
+        assert_prints_with(&[("LESSOR_SIM_SEEDS", seeds)], &[], || {
+            let simulation = Simulation::new(|| ()).client("a", async |client| {
+                client.state(|_| ());
+                Ok(())
+            });
+            let failure =
+                simulation.duration(6 * SECOND).sometimes("never", |_, _| false).try_run().err();
+            assert_eq!(failure.as_ref().map(|it| it.invariant().unwrap()), missed);
+        });
+    }
 }
 
 #[test]
