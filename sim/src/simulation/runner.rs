@@ -176,12 +176,14 @@ impl Runner {
             return Err(Failure::other(format!("{why}. The first seed:\n\n{events}")));
         }
         if let Some((name, _)) = self.situations.iter().find(|(_, it)| !it.load(Ordering::Relaxed))
-            && !self.invocation.replays_seed
         {
             let text = format!(
                 "none of the seeds {seeds:?} reaches the situation {name:?}; check its condition, or run more seeds"
             );
-            return Err(Failure { invariant: Some(name.clone()), ..Failure::other(text) });
+            if !self.invocation.replays_seed {
+                return Err(Failure { invariant: Some(name.clone()), ..Failure::other(text) });
+            }
+            warn(&text);
         }
         Ok(())
     }

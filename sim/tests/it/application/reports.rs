@@ -120,8 +120,9 @@ fn situation_must_be_reached() {
 
 #[test]
 fn replayed_seed_may_miss_a_situation() {
-    for (seeds, missed) in [("3..4", None), ("3..5", Some("never"))] {
-        assert_prints_with(&[("LESSOR_SIM_SEEDS", seeds)], &[], || {
+    let warning = r#"warning: none of the seeds 3..4 reaches the situation "never""#;
+    for (seeds, printed, missed) in [("3..4", &[warning][..], None), ("3..5", &[], Some("never"))] {
+        assert_prints_with(&[("LESSOR_SIM_SEEDS", seeds)], printed, || {
             let simulation = Simulation::new(|| ()).client("a", async |client| {
                 client.state(|_| ());
                 Ok(())
