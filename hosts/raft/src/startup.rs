@@ -85,6 +85,7 @@ impl Startup {
         log.founding.requires_all = config.requires_all_founders;
         log.founding.tag = config.recovery_tag;
         log.founding.is_upkeep = config.is_upkeep;
+        log.founding.addresses.clone_from(&config.members);
         let store = BackupSource {
             database: weak,
             path: config.absolute_path(),

@@ -175,6 +175,9 @@ impl Peer {
         card: &Card,
         mismatch: Mismatch,
     ) -> bool {
+        if card.standing != Standing::Empty && self.is_bystander(from, envelope) {
+            return false;
+        }
         if self.voters().all().next().is_none() {
             // A joiner has no voter to dial. It believes a serving group that knows its ID with another store.
             return mismatch == Mismatch::DeniesThisStore
@@ -185,6 +188,16 @@ impl Peer {
             && self.voters().votes(from.0)
             && !self.is_running(from.0)
             && self.stands_in_for(from.0, from, envelope)
+    }
+
+    /// Whether the sender has nothing of a configured member but its ID: it advertises another address, and its group
+    /// does not list this member's. A new member reaches such a process after a wrong name look-up, or because the
+    /// transport dials back whoever connects. A committed address takes precedence over the configured one.
+    fn is_bystander(&self, from: MemberId, envelope: &Envelope) -> bool {
+        let addresses = self.founding.addresses.get(&from).zip(envelope.address());
+        addresses.is_some_and(|(configured, advertised)| configured != advertised)
+            && self.directory.address(from.0).is_none()
+            && self.listed_here(envelope).is_none()
     }
 
     /// Whether the sender advertises the address of `member` or, if an address is unknown, has its ID.

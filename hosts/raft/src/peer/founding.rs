@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use lessor::Command;
+use lessor::{Command, MemberId};
 use raft::eraftpb::Message;
 use tracing::warn;
 
@@ -17,6 +17,8 @@ use crate::storage::stakes::Stakes;
 pub(crate) struct Founding {
     pub(crate) origin: Option<Origin>,
     pub(crate) lineage: Lineage,
+    /// See [`Config::members`](crate::Config::members). Empty on a transport of the user's own.
+    pub(crate) addresses: BTreeMap<MemberId, String>,
     /// The stakes as they were read from the store.
     pub(crate) stakes: Option<Stakes>,
     /// See [`Config::is_upkeep`](crate::Config::is_upkeep).

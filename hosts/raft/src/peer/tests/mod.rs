@@ -106,6 +106,28 @@ fn mismatched_bootstrap_or_cluster_rejected() {
 }
 
 #[test]
+fn empty_member_ignores_a_group_on_other_addresses() {
+    let stops = |group, founders: &[MemberId], own: &str, peers: &str| {
+        let mut world =
+            World::bootstrap(Setup { has_addresses: true, ..Setup::SMALL }, &FOUNDERS, 1);
+        world.heal();
+        world.setup.group = group;
+        world.start(3, founders.into());
+        let peer = &mut world.machine(3).peer;
+        peer.set_address(Some(format!("{own}3:1")));
+        peer.founding.addresses = FOUNDERS.map(|id| (id, format!("{peers}{id}:1"))).into();
+        world.run(200);
+        world.ended.contains_key(&3)
+    };
+    // The empty member is a founder with the same list, a founder with another list, or a joiner.
+    for (group, founders) in [(1, &FOUNDERS[..]), (2, &FOUNDERS), (1, &[])] {
+        assert!(!stops(group, founders, "other", "other"), "only the IDs are the same");
+        assert!(stops(group, founders, "other", "m"), "the member lists the group's addresses");
+        assert!(stops(group, founders, "m", "tunnel"), "the group lists the member's address");
+    }
+}
+
+#[test]
 fn only_a_member_with_a_leader_stops_dialling_other_ids() {
     let mut world = World::new(1);
     world.heal();
