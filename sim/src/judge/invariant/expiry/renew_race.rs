@@ -1,5 +1,6 @@
 //! S1d, renew before expiry: a lease does not expire while a timely renew is pending within its
-//! request timeout. Such a renew gets `LeaseNotFound` only if a client revoked the lease.
+//! request timeout. Such a renew gets `LeaseNotFound` only if a client revoked the lease, or the leader
+//! of a later term did. That leader knows nothing of the renews that wait at a deposed primary.
 //!
 //! A renew is timely if it was sent before the deadline, so that a slow commit or quorum check
 //! cannot end a renewed lease. A busy host may deliver it late, unless a timer or batch has passed
@@ -7,7 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use lessor::{Error, Instant, LeaseId, MemberId, Request, RequestError, Ticket};
+use lessor::{Error, Instant, LeaseId, MemberId, Request, RequestError, Term, Ticket};
 
 use super::earliest::Earliest;
 use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, Property, Scene};
@@ -22,10 +23,14 @@ pub(crate) struct RenewRace {
     last_timer: BTreeMap<MemberId, Instant>,
     expiring: BTreeSet<(MemberId, LeaseId)>,
     revoked_by_client: BTreeSet<LeaseId>,
+    /// The term that each member was last told to lead.
+    terms: BTreeMap<MemberId, Term>,
+    /// The term of each lease's last committed revoke.
+    revoked_in: BTreeMap<LeaseId, Term>,
 }
 
 impl FactCheck for RenewRace {
-    wants!(Applied Asked Came Decided Demoted Expired Forgot Opened Promoted Served Timer);
+    wants!(Agreed Applied Asked Came Decided Demoted Expired Forgot Leads Opened Promoted Served Timer);
 
     fn observe(
         &mut self,
@@ -51,6 +56,14 @@ impl FactCheck for RenewRace {
             Fact::Timer { .. } => {
                 self.last_timer.insert(scene.member, scene.latest);
             }
+            Fact::Leads { term } => {
+                self.terms.insert(scene.member, *term);
+            }
+            Fact::Agreed { entry, applied } => {
+                if let Some((id, _)) = &applied.revoked {
+                    self.revoked_in.insert(*id, entry.term);
+                }
+            }
             Fact::Applied { applied, .. } => {
                 if let Some((id, _)) = &applied.revoked {
                     self.expiring.remove(&(scene.member, *id));
@@ -62,7 +75,7 @@ impl FactCheck for RenewRace {
             Fact::Decided { ticket, answer } => {
                 let Some(id) = self.complete(scene.member, *ticket) else { return Ok(()) };
                 let refused = **answer == Err(RequestError::Refused(Error::LeaseNotFound));
-                if refused && !self.revoked_by_client.contains(&id) {
+                if refused && !self.is_revoked_by_another(scene.member, id) {
                     let what =
                         format!("expected a timely renew of lease {id} to succeed, but it is gone");
                     return Err(Finding::new(Property::S1d, what).about(id));
@@ -98,6 +111,12 @@ impl FactCheck for RenewRace {
 }
 
 impl RenewRace {
+    /// Whether a client or a successor of this primary has revoked the lease.
+    fn is_revoked_by_another(&self, primary: MemberId, id: LeaseId) -> bool {
+        let terms = self.revoked_in.get(&id).zip(self.terms.get(&primary));
+        self.revoked_by_client.contains(&id) || terms.is_some_and(|(revoke, own)| revoke > own)
+    }
+
     /// The arrival of the lease's oldest pending renew.
     fn pending_since(&self, scene: &Scene<'_>, id: LeaseId) -> Option<Instant> {
         let pending_since =
@@ -208,6 +227,19 @@ mod tests {
             history.log(2, revoked(7));
             let decided = history.check(Fact::Decided { ticket: TICKET, answer: &answer });
             assert_eq!(decided.map_err(|broken| broken.property), verdict);
+        }
+    }
+
+    #[test]
+    fn only_a_later_term_may_revoke_despite_a_renew() {
+        let answer = Err(RequestError::Refused(Error::LeaseNotFound));
+        // The revoke is an entry of term 1.
+        for (own, verdict) in [(0, None), (1, Some(Property::S1d)), (2, Some(Property::S1d))] {
+            let mut history = renewed_at(9_000);
+            history.holds(Fact::Leads { term: Term(own) });
+            history.log(2, revoked(7));
+            let decided = history.check(Fact::Decided { ticket: TICKET, answer: &answer });
+            assert_eq!(decided.err().map(|broken| broken.property), verdict);
         }
     }
 }
