@@ -176,7 +176,7 @@ impl Cluster {
                     supervisor.resume(node.id());
                 }
             }
-            HostAction::RearmTimers => self.shared.clock_rate_changed.notify_waiters(),
+            HostAction::RearmTimers => self.shared.clock_changed.notify_waiters(),
             HostAction::Deliver(member, event) => {
                 if let Some((events, _)) = self.logs.get(&member) {
                     // The member may have just ended.

@@ -317,8 +317,8 @@ struct SharedState {
     world: Arc<Mutex<World>>,
     /// Wakes the task that executes the world's actions.
     changed: Arc<Notify>,
-    /// Wakes sleepers, whose remaining time depends on the rate of a clock.
-    clock_rate_changed: Notify,
+    /// Wakes sleepers, whose remaining time depends on the reading and the rate of a clock.
+    clock_changed: Notify,
     /// Notified when a process's tokio runtime is about to drop its tasks; see [`Shared::follow_teardowns`].
     teardown: Notify,
     time: Time,
@@ -340,7 +340,7 @@ impl Shared {
         Self(Arc::new(SharedState {
             world,
             changed: Arc::new(Notify::new()),
-            clock_rate_changed: Notify::default(),
+            clock_changed: Notify::default(),
             teardown: Notify::new(),
             time: Time::current(),
             files: Mutex::default(),
@@ -416,7 +416,6 @@ impl Shared {
 
     /// Sleeps until one of the world's clocks reaches `deadline`.
     async fn sleep_until(self, deadline: Instant, clock: impl Fn(&World) -> Clock + Send) {
-        // A clock step wakes no task.
         loop {
             // A timer that is always due would never yield.
             if self.check_cancelled() || self.world().has_ended() {
@@ -429,7 +428,7 @@ impl Shared {
             tokio::select! {
                 biased;
                 () = self.time.sleep(left) => {}
-                () = self.clock_rate_changed.notified() => {}
+                () = self.clock_changed.notified() => {}
             }
         }
     }

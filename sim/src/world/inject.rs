@@ -473,6 +473,10 @@ impl World {
         self.emit_fault(Some(member), fault, &format!("its clock steps {way} by {span}"));
         self.impair(Part::Process(member), Duration::ZERO);
         self.machines.step_clock(self.now(), member, by, back);
+        // After a backward step, a timer wakes early and rearms itself.
+        if !back {
+            self.agenda.push_action(HostAction::RearmTimers);
+        }
         let ppm = self.clock(member).ppm();
         self.emit(Some(member), Kind::ClockSet { ppm, step });
         self.emit(Some(member), Kind::ClockUnsteady { ahead: !back });

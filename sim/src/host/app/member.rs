@@ -40,10 +40,10 @@ pub(in crate::host) async fn on_tokio<F: Future>(
         tokio.tasks().resume_panic();
         output
     });
-    // A change of the clock's rate causes a turn, which rearms the timer.
+    // A change of the clock causes a turn, which rearms the timer.
     let follow_clock = async {
         loop {
-            shared.clock_rate_changed.notified().await;
+            shared.clock_changed.notified().await;
         }
     };
     tokio::select! {

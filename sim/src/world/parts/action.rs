@@ -59,7 +59,7 @@ pub(crate) enum HostAction {
     Pause(MemberId),
     /// Resume this member's process.
     Resume(MemberId),
-    /// Recompute all timers, because the rate of a clock has changed.
+    /// Recompute all timers, because a clock has stepped ahead or changed its rate.
     RearmTimers,
     /// Deliver an event of the modelled log.
     Deliver(MemberId, LogEvent),
