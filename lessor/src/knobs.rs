@@ -98,3 +98,7 @@ define_knobs! {
     /// The maximum number of leases per deletion retry. It bounds how long a commit waits behind a retry.
     MAX_RETRY_BATCH = 16, least 1;
 }
+
+/// The most checkpoints, the most expiries and the most writes in one entry of an `EpochLessor`. Its fuzzer lowers it.
+/// It is not in `ALL`, because no built-in host has such entries.
+pub const EPOCH_BATCH: Knob = Knob { name: "EPOCH_BATCH", default: 4_096, least: 1 };

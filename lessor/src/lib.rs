@@ -32,14 +32,12 @@
 //!
 //! # Which type to use
 //!
-//! | You already have | Use | Guide in the repository |
-//! |---|---|---|
-//! | nothing but tokio | `open` | `docs/use/embedding.md` |
-//! | a store with its own apply loop and snapshots, or no `std` | [`Lessor`], in `epoch::EpochLessor` if it is replicated | `docs/use/bare-core.md` |
-//! | a consensus library that you drive from an event loop | `Replica` | `docs/use/own-host.md` |
-//! | a consensus library with tokio tasks of its own | `driver::Bridge` | `docs/use/own-log.md` |
-//!
-//! With the last two, every write becomes a command of the engine. With `Lessor`, your log and your writes stay as they are.
+//! | You want | Use | Cost | Guide in `docs/use` |
+//! |---|---|---|---|
+//! | Leases and locks, and have no store to put them in | `open`, or `lessor_raft::open` for a cluster | Our files and our log | `embedding.md` |
+//! | Expiring keys in your replicated store | `epoch::EpochLessor` | No sessions, locks or watches | `replicated-store.md` |
+//! | Expiring keys in your store of one process | [`Lessor`] | The same, and you carry out its effects | `bare-core.md` |
+//! | Our sessions, locks and watches on your log | `driver::Bridge`; without tokio, `Replica` | Your entries change format, and your log must keep a contract | `own-log.md`, `own-host.md` |
 //!
 //! # Layers
 //!
@@ -47,12 +45,14 @@
 //!               commands, time        commands     inputs        inputs       calls
 //!   any host ────────────────▶ Lessor ◀──── Member ◀──── Replica ◀──── Driver ◀──── Handle
 //!            ◀──────────────── (core) ────▶        ────▶ (sans-IO) ──▶ (async)
-//!                  effects            effects      outputs                │
-//!                                                 Runtime, Backend, Log ◀─┘
+//!                  effects       ▲    effects      outputs                │
+//!                                │                Runtime, Backend, Log ◀─┘
+//!   your replicated store ──▶ EpochLessor
 //! ```
 //!
 //! - [`Lessor`] is the state machine: `no_std` with `alloc`, no clock, I/O, thread, lock or random
 //!   number. Calls carry the time in, and every consequence goes out as an [`Effect`].
+//! - `epoch::EpochLessor` (feature `epoch`) replicates the core inside a store that has its own log and apply loop.
 //! - [`Member`] adds what a *replicated* host needs, still without I/O: proposals and their responses, promotion after
 //!   a barrier, confirmed reads, revokes of expired leases.
 //! - `Replica` (feature `std`) is a member for an event loop of your own: it checks the store and the log, and has one

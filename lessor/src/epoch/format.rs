@@ -1,33 +1,30 @@
 //! The stored formats: a byte for the kind, a byte for the version, and a record in postcard.
 
 use alloc::vec::Vec;
-use core::fmt;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::FormatError;
 use crate::{Item, LeaseId, Ttl};
 
-const VERSION: u8 = 1;
+pub(super) const VERSION: u8 = 1;
 
-/// Why bytes are not an entry or a snapshot.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
-pub enum FormatError {
-    /// A later release has written them, in this version of the format.
-    Newer(u8),
-    /// They are truncated, inconsistent, or something else.
-    Corrupt,
-}
+/// Generated IDs are far from those that clients choose, and exact as JSON numbers.
+pub(super) const FIRST_ID: u64 = 1 << 52;
 
-#[derive(Serialize, Deserialize)]
+/// The most bytes of an [`Output::Propose`](super::Output::Propose). As a JSON array of numbers, that is less than 1 MiB.
+// Each of a batch's three lists has at most 4,096 elements, of at most 18, 10 and 22 bytes.
+pub const MAX_ENTRY_BYTES: usize = 205_000;
+
+#[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Entry {
     Takeover { process: u64 },
     Batch(Batch),
 }
 
 /// Its parts apply in this order, so a checkpoint or an expiry cannot hit a lease that the batch grants anew.
-#[derive(Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Batch {
     pub(super) epoch: u64,
     pub(super) number: u64,
@@ -38,11 +35,12 @@ pub(super) struct Batch {
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) enum Write {
+    // Only entries of 0.1.8 lack the ID.
     Grant { id: Option<LeaseId>, ttl: Ttl },
     Revoke { id: LeaseId },
 }
 
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Serialize, Deserialize)]
 pub(super) struct Saved {
     pub(super) epoch: u64,
     pub(super) number: u64,
@@ -50,6 +48,15 @@ pub(super) struct Saved {
     /// Each lease with its TTL and its checkpoint.
     pub(super) leases: Vec<(LeaseId, Ttl, Option<Ttl>)>,
     pub(super) items: Vec<(Item, LeaseId)>,
+}
+
+/// What a durable store saves beside its rows.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Header {
+    pub(super) epoch: Option<u64>,
+    pub(super) number: u64,
+    pub(super) issued: u64,
+    pub(super) digest: u64,
 }
 
 pub(super) trait Record: Serialize + DeserializeOwned {
@@ -62,6 +69,10 @@ impl Record for Entry {
 
 impl Record for Saved {
     const KIND: u8 = b'S';
+}
+
+impl Record for Header {
+    const KIND: u8 = b'H';
 }
 
 pub(super) fn encode<R: Record>(record: &R) -> Vec<u8> {
@@ -78,19 +89,3 @@ pub(super) fn decode<R: Record>(bytes: &[u8]) -> Result<R, FormatError> {
         _ => Err(FormatError::Corrupt),
     }
 }
-
-impl fmt::Display for FormatError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Newer(version) => write!(
-                f,
-                "the lease entry or snapshot has format {version}, but this release reads format {VERSION}; upgrade this member"
-            ),
-            Self::Corrupt => f.write_str(
-                "the lease entry or snapshot is corrupt; check that only members propose such entries, and that the store keeps their bytes. If its peers run, rebuild this member from one",
-            ),
-        }
-    }
-}
-
-impl core::error::Error for FormatError {}

@@ -2,9 +2,10 @@
 //! log can neither lose nor reorder them.
 
 use alloc::collections::BTreeSet;
-use alloc::vec::Vec;
+use core::mem::take;
 use core::time::Duration;
 
+use super::backoff::Backoff;
 use crate::{Instant, Ticket};
 
 #[derive(Debug, Default)]
@@ -12,43 +13,38 @@ pub(super) struct Lane<M> {
     /// The calls for the next message. The one in flight may have been committed before they arrived.
     pub(super) queued: BTreeSet<Ticket>,
     flight: Option<Flight<M>>,
-    /// The number of the last message.
-    number: u64,
 }
 
 #[derive(Debug)]
 struct Flight<M> {
     message: M,
-    calls: Vec<Ticket>,
-    send_at: Instant,
+    calls: BTreeSet<Ticket>,
+    backoff: Backoff,
 }
 
-impl<M: Clone> Lane<M> {
+impl<M> Lane<M> {
     pub(super) fn in_flight(&self) -> Option<&M> {
         self.flight.as_ref().map(|flight| &flight.message)
     }
 
-    /// Puts the oldest calls in flight. `message` gets its number and those calls.
-    pub(super) fn begin(&mut self, most: usize, message: impl FnOnce(u64, &[Ticket]) -> M) {
+    /// Puts a message in flight, for all queued calls.
+    pub(super) fn begin(&mut self, message: M) {
         assert!(self.flight.is_none(), "a message is in flight");
-        self.number += 1;
-        let calls = Vec::from_iter(core::iter::from_fn(|| self.queued.pop_first()).take(most));
-        let message = message(self.number, &calls);
-        self.flight = Some(Flight { message, calls, send_at: Instant::ZERO });
+        let calls = take(&mut self.queued);
+        self.flight = Some(Flight { message, calls, backoff: Backoff::default() });
     }
 
     /// Returns the calls whose message has succeeded.
-    pub(super) fn finish(&mut self) -> Vec<Ticket> {
+    pub(super) fn finish(&mut self) -> BTreeSet<Ticket> {
         self.flight.take().map(|flight| flight.calls).unwrap_or_default()
     }
 
-    pub(super) fn poll_transmit(&mut self, now: Instant, timeout: Duration) -> Option<M> {
-        let flight = self.flight.as_mut().filter(|flight| flight.send_at <= now)?;
-        flight.send_at = now + timeout;
-        Some(flight.message.clone())
+    pub(super) fn poll_transmit(&mut self, now: Instant, timeout: Duration) -> Option<&M> {
+        let flight = self.flight.as_mut()?;
+        flight.backoff.poll_transmit(now, timeout).then_some(&flight.message)
     }
 
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
-        self.flight.as_ref().map(|flight| flight.send_at)
+        self.flight.as_ref().map(|flight| flight.backoff.due())
     }
 }

@@ -1,4 +1,4 @@
-//! Leases for a replicated store that has its own log, apply loop and snapshots. `docs/use/bare-core.md` is the guide.
+//! Leases for a replicated store that has its own log, apply loop and snapshots. `docs/use/replicated-store.md` is the guide.
 //!
 //! Safety rests on one property of the log: **all members apply the same entries in the same order.** Proposals may be
 //! lost, repeated, reordered or forwarded, and a member may be wrong about who leads.
@@ -12,21 +12,37 @@
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
+use core::mem::take;
 use core::time::Duration;
 
+use self::backoff::Backoff;
+use self::calls::Call;
+pub use self::changes::Changes;
+pub use self::description::{Description, describe};
+pub use self::error::FormatError;
 use self::format::Entry;
-pub use self::format::FormatError;
-use self::primary::{Call, Primary};
+pub use self::format::MAX_ENTRY_BYTES;
+use self::primary::Primary;
 use self::state::State;
 use crate::types::digest::mix;
 use crate::{
-    Command, Config, Effect, Error, Instant, Item, LeaseId, Lessor, RequestError, Response, Ttl,
+    Command, Config, Effect, Error, Instant, Item, LeaseId, Lessor, RequestError, Response,
+    Snapshot, Ttl, Write,
 };
 
+mod backlog;
+mod backoff;
+mod calls;
+mod changes;
+mod description;
+mod error;
 mod format;
 mod lane;
 mod primary;
 mod state;
+
+/// How many election timeouts a new log gets to pass a restored epoch.
+const TIMEOUTS_TO_PASS_EPOCH: u32 = 10;
 
 /// A [`Lessor`] with the protocol that replicates it, for one member. It does no I/O.
 ///
@@ -53,37 +69,48 @@ mod state;
 /// ```
 #[derive(Debug)]
 pub struct EpochLessor<C> {
+    config: Config,
     settings: Settings,
+    now: Instant,
     process: u64,
     state: State,
+    /// `Some` from a restore until the next takeover.
+    restored: Option<Restored>,
+    /// The changed rows, if the store is durable.
+    writes: Option<Vec<Write>>,
     role: Role<C>,
     /// The host's applied index, as far as it has reported it.
     applied: u64,
-    /// The earliest time of the next takeover.
-    takeover_at: Instant,
+    takeovers: Backoff,
     outputs: VecDeque<Output<C>>,
 }
 
 /// What the host must do.
 #[derive(Debug)]
 pub enum Output<C> {
-    /// Append these bytes to the log as one entry. Ignore a failure: the entry comes again if it is still needed.
+    /// Append these bytes to the log as one entry. Ignore a failure: the entry comes again if it is still needed. Skip
+    /// it if the same bytes are still pending in the log.
     Propose(Vec<u8>),
     /// Answer a caller. After [`RequestError::NotPrimary`], which names no leader, or [`RequestError::Unknown`], the
     /// client should retry at the leader.
     Respond(C, Result<Response, RequestError>),
-    /// Start a ReadIndex round, and pass its index to [`EpochLessor::handle_read_index`] with this ID. Ignore a failure.
-    /// It occurs only [on request](EpochLessor::with_read_index).
+    /// Start a ReadIndex round, and pass its index to [`EpochLessor::handle_read_index`] with this context, which
+    /// is never repeated. Ignore a failure. It occurs only [on request](EpochLessor::with_read_index).
     ReadIndex(u128),
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Settings {
-    min_ttl: Ttl,
-    extend: Duration,
     request_timeout: Duration,
     election_timeout: Duration,
     has_read_index: bool,
+}
+
+#[derive(Debug)]
+struct Restored {
+    epoch: u64,
+    /// When a takeover of this process first had an index that is not above the epoch.
+    behind_since: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -95,26 +122,29 @@ enum Role<C> {
 }
 
 impl<C> EpochLessor<C> {
-    /// Creates a follower without leases. A proposal that is not applied is repeated after each `election_timeout`.
+    /// Creates a follower without leases. A proposal that is not applied is repeated after `election_timeout`, and
+    /// then after pauses that double, up to 2 s.
     ///
-    /// **Draw `random` anew at each start of the process.** It tells this process's takeovers from all others, so two
-    /// processes with the same number could both be primary.
+    /// **Draw `random` anew at each start of the process.** It tells this process's takeovers from all others, and
+    /// lease IDs derive from it. Two processes with the same number could both be primary, or repeat an ID.
     #[must_use]
     pub fn new(config: &Config, election_timeout: Duration, random: u64) -> Self {
         let settings = Settings {
-            min_ttl: config.min_ttl,
-            extend: config.extend,
             request_timeout: config.request_timeout,
             election_timeout: election_timeout.max(Duration::from_millis(1)),
             has_read_index: false,
         };
         Self {
+            config: config.clone(),
             settings,
+            now: Instant::ZERO,
             process: random,
             state: State::new(config),
+            restored: None,
+            writes: None,
             role: Role::Follower,
             applied: 0,
-            takeover_at: Instant::ZERO,
+            takeovers: Backoff::default(),
             outputs: VecDeque::new(),
         }
     }
@@ -129,19 +159,21 @@ impl<C> EpochLessor<C> {
     /// Says whether this member believes that it leads. A wrong hint only delays clients and expiries. Until the first
     /// `true`, the member proposes nothing.
     pub fn set_leader(&mut self, now: Instant, leads: bool) {
+        let now = self.set_clock(now);
         if !leads {
             self.demote(now);
             self.role = Role::Follower;
+            self.takeovers.reset(now, self.settings.election_timeout);
         } else if matches!(self.role, Role::Follower) {
             self.role = Role::Leader;
         }
         self.handle_timeout(now);
     }
 
-    /// Grants a lease, with its TTL raised to [`Config::min_ttl`]. Without an `id`, it gets one that was never issued
-    /// before; those count up from 2<sup>52</sup>. The response is [`Response::Granted`], whose index others may share.
+    /// Grants a lease, with its TTL raised to [`Config::min_ttl`]. Without an `id`, it gets a new one between
+    /// 2<sup>52</sup> and 2<sup>53</sup>, even after a wipe or a backup. The response is [`Response::Granted`], whose index others may share.
     pub fn grant(&mut self, now: Instant, id: Option<LeaseId>, ttl: Ttl, caller: C) {
-        let write = format::Write::Grant { id, ttl: ttl.max(self.settings.min_ttl) };
+        let write = format::Write::Grant { id, ttl: ttl.max(self.config.min_ttl) };
         self.call(now, Call::Write(write), caller);
     }
 
@@ -151,6 +183,7 @@ impl<C> EpochLessor<C> {
     }
 
     /// Renews a lease. The response is [`Response::Renewed`], whose TTL counts from when the client sent its request.
+    /// A renew that arrives in time keeps its lease from expiring until it is answered.
     pub fn renew(&mut self, now: Instant, id: LeaseId, caller: C) {
         self.call(now, Call::Renew(id), caller);
     }
@@ -164,35 +197,27 @@ impl<C> EpochLessor<C> {
     /// Applies a committed entry that any member has [proposed](Output::Propose). Returns the keys of the leases that
     /// have ended, which the host must delete before it applies the next entry or sends a response.
     ///
+    /// `index` is the entry's position in the log. It must be the same at every member, and grow over the store's whole
+    /// life, so a store that restores a backup into a new log adds an offset.
+    ///
     /// # Errors
     ///
-    /// If the bytes are no entry that this version knows. Nothing has changed, and the member must stop, because others
-    /// may have applied it.
+    /// If the bytes are no entry that this version knows, or do not fit this member's state. Nothing has changed, and
+    /// the member must stop, because others may have applied it.
     pub fn apply(
         &mut self,
         now: Instant,
         index: u64,
         entry: &[u8],
     ) -> Result<Vec<Item>, FormatError> {
+        let now = self.set_clock(now);
         match format::decode(entry)? {
-            Entry::Takeover { process } => {
-                if self.state.begin_epoch(index) {
-                    if matches!(self.role, Role::Primary(_)) {
-                        // The hint is probably stale, and a forwarded takeover would depose the real leader.
-                        self.takeover_at = now + self.settings.election_timeout;
-                    }
-                    self.demote(now);
-                    if process == self.process && matches!(self.role, Role::Leader) {
-                        self.state.lessor.promote(now, self.settings.extend);
-                        self.role = Role::Primary(Primary::new(index, self.settings).into());
-                    }
-                }
-            }
+            Entry::Takeover { process } => self.handle_takeover(now, index, process)?,
             Entry::Batch(batch) => {
-                if let Some(results) = self.state.apply(now, index, batch)
+                if let Some(results) = self.state.apply(now, index, batch)?
                     && let Role::Primary(primary) = &mut self.role
                 {
-                    primary.handle_batch(results, &self.state.lessor, &mut self.outputs);
+                    primary.handle_batch(now, results, &mut self.state.lessor, &mut self.outputs);
                 }
             }
         }
@@ -240,9 +265,9 @@ impl<C> EpochLessor<C> {
 
     /// Does what is due. Call it at [`poll_timeout`](Self::poll_timeout), or simply every 100 ms.
     pub fn handle_timeout(&mut self, now: Instant) {
+        let now = self.set_clock(now);
         match &mut self.role {
-            Role::Leader if now >= self.takeover_at => {
-                self.takeover_at = now + self.settings.election_timeout;
+            Role::Leader if self.takeovers.poll_transmit(now, self.settings.election_timeout) => {
                 let takeover = Entry::Takeover { process: self.process };
                 self.outputs.push_back(Output::Propose(format::encode(&takeover)));
             }
@@ -258,7 +283,7 @@ impl<C> EpochLessor<C> {
     pub fn poll_timeout(&self) -> Option<Instant> {
         match &self.role {
             Role::Follower => None,
-            Role::Leader => Some(self.takeover_at),
+            Role::Leader => Some(self.takeovers.due()),
             Role::Primary(primary) => primary.poll_timeout(&self.state.lessor),
         }
     }
@@ -270,23 +295,61 @@ impl<C> EpochLessor<C> {
 
     /// The value to save with the host's keys, at the same applied index. It is `None` as long as the log has had no
     /// entry of this type, so that the host can keep its old format of snapshots until then.
+    ///
+    /// It copies every lease. A store that commits each entry uses [`take_changes`](Self::take_changes) for that.
     #[must_use]
     pub fn snapshot(&self) -> Option<Vec<u8>> {
         self.state.snapshot().as_ref().map(format::encode)
     }
 
     /// Replaces the state by a [`snapshot`](Self::snapshot), at a restart or from the leader. A primary is demoted.
+    /// A durable store finds the replacement of its rows in [`take_changes`](Self::take_changes).
     ///
     /// # Errors
     ///
     /// If the bytes are no snapshot that this version knows. Nothing has changed, and the member must stop.
     pub fn restore(&mut self, now: Instant, snapshot: Option<&[u8]>) -> Result<(), FormatError> {
-        self.state.restore(now, snapshot.map(format::decode).transpose()?)?;
-        self.demote(now);
-        // After an older snapshot the log repeats this process's takeovers, whose epochs it must not resume.
-        self.process = mix(self.process, 1);
-        self.handle_timeout(now);
+        let state = match snapshot {
+            Some(bytes) => State::from_snapshot(&self.config, format::decode(bytes)?)?,
+            None => State::new(&self.config),
+        };
+        if let Some(writes) = &mut self.writes {
+            writes.extend(changes::replace(self.state.lessor.snapshot(), state.lessor.snapshot()));
+        }
+        self.install(now, state);
         Ok(())
+    }
+
+    /// Loads the state of a durable store, which saves its leases as rows. From now on, changed rows queue for
+    /// [`take_changes`](Self::take_changes). Call it at each start; a new store has no header and no rows.
+    ///
+    /// # Errors
+    ///
+    /// If the header is none that this version knows, or the rows do not match it. Nothing has changed, and the member
+    /// must stop.
+    pub fn recover(
+        &mut self,
+        now: Instant,
+        header: Option<&[u8]>,
+        rows: &Snapshot,
+    ) -> Result<(), FormatError> {
+        let header = header.map(format::decode).transpose()?.unwrap_or_default();
+        let state = State::from_rows(&self.config, &header, rows)?;
+        self.writes = Some(Vec::new());
+        self.install(now, state);
+        Ok(())
+    }
+
+    /// Returns what [`apply`](Self::apply), [`attach`](Self::attach), [`detach`](Self::detach) and
+    /// [`restore`](Self::restore) have changed since the last call. Its cost does not depend on the number of leases.
+    ///
+    /// # Panics
+    ///
+    /// If [`recover`](Self::recover) was not called, because the rows would be incomplete.
+    #[must_use]
+    pub fn take_changes(&mut self) -> Changes {
+        let writes = self.writes.as_mut().expect("a durable store calls `recover` at its start");
+        Changes { header: format::encode(&self.state.header()), writes: take(writes) }
     }
 
     /// The leases, for lookups and for the digest. They may be stale without a [`read`](Self::read).
@@ -295,11 +358,65 @@ impl<C> EpochLessor<C> {
         &self.state.lessor
     }
 
+    fn set_clock(&mut self, now: Instant) -> Instant {
+        self.now = self.now.max(now.min(Instant::LAST));
+        self.now
+    }
+
     fn call(&mut self, now: Instant, call: Call, caller: C) {
+        let now = self.set_clock(now);
         let Role::Primary(primary) = &mut self.role else {
             return self.outputs.push_back(Output::Respond(caller, Err(Error::NotPrimary.into())));
         };
         primary.handle_call(now, call, caller, &mut self.state.lessor);
+        self.handle_timeout(now);
+    }
+
+    fn handle_takeover(
+        &mut self,
+        now: Instant,
+        index: u64,
+        process: u64,
+    ) -> Result<(), FormatError> {
+        let timeout = self.settings.election_timeout;
+        let is_own = process == self.process;
+        if is_own {
+            self.check_index(now, index)?;
+            self.takeovers.reset(now, timeout);
+        }
+        if !self.state.begin_epoch(index) {
+            return Ok(());
+        }
+        self.restored = None;
+        if matches!(self.role, Role::Primary(_)) {
+            // The hint is probably stale, and a forwarded takeover would depose the real leader.
+            self.takeovers = Backoff::starting_at(now + timeout);
+        }
+        self.demote(now);
+        if is_own && matches!(self.role, Role::Leader) {
+            self.state.lessor.promote(now, self.config.extend);
+            self.role = Role::Primary(Primary::new(index, process, self.settings).into());
+        }
+        Ok(())
+    }
+
+    /// Checks the index of this process's own takeover. That was proposed after the restore, so in the same log its
+    /// index is above the restored epoch. A new log that passes the epoch soon is spared, because it then serves.
+    fn check_index(&mut self, now: Instant, index: u64) -> Result<(), FormatError> {
+        let Some(Restored { epoch, behind_since }) = &mut self.restored else { return Ok(()) };
+        let grace = self.settings.election_timeout.saturating_mul(TIMEOUTS_TO_PASS_EPOCH);
+        if index <= *epoch && now >= *behind_since.get_or_insert(now) + grace {
+            return Err(FormatError::IndexesRestarted { index, epoch: *epoch });
+        }
+        Ok(())
+    }
+
+    fn install(&mut self, now: Instant, state: State) {
+        self.demote(now);
+        self.restored = state.epoch().map(|epoch| Restored { epoch, behind_since: None });
+        self.state = state;
+        // After an older snapshot the log repeats this process's takeovers, whose epochs it must not resume.
+        self.process = mix(self.process, 1);
         self.handle_timeout(now);
     }
 
@@ -316,10 +433,13 @@ impl<C> EpochLessor<C> {
     fn drain(&mut self) -> Vec<Item> {
         let mut deleted = Vec::new();
         while let Some(effect) = self.state.lessor.poll_effect() {
+            if let Some(writes) = &mut self.writes {
+                changes::record(&effect, writes);
+            }
             if let Effect::RangeDelete(delete) = effect {
                 deleted.extend(delete.items);
             } else if let Role::Primary(primary) = &mut self.role {
-                primary.handle_effect(effect);
+                primary.handle_effect(effect, &mut self.outputs);
             }
         }
         deleted

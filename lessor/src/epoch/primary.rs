@@ -1,16 +1,17 @@
 //! What the primary has in progress. None of it outlasts its epoch.
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::mem::take;
 
-use super::format::{self, Batch, Entry, Write};
+use super::backlog::Backlog;
+use super::calls::{Call, Calls};
+use super::format::{self, Batch, Entry, FIRST_ID, Write};
 use super::lane::Lane;
 use super::{Output, Settings};
-use crate::{Effect, Error, Instant, LeaseId, Lessor, RequestError, Response, Ticket, Ttl};
-
-/// Bounds the size of an entry. A write takes at most 22 bytes.
-const CALLS_PER_BATCH: usize = 4_096;
+use crate::knobs::EPOCH_BATCH;
+use crate::types::digest::mix;
+use crate::{Effect, Error, Instant, LeaseId, Lessor, RequestError, Response, Ticket};
 
 type Outputs<C> = VecDeque<Output<C>>;
 
@@ -18,69 +19,65 @@ type Outputs<C> = VecDeque<Output<C>>;
 pub(super) struct Primary<C> {
     epoch: u64,
     settings: Settings,
-    /// Tickets count up, so the first call is the next to time out.
-    pending: BTreeMap<Ticket, Pending<C>>,
-    last_ticket: Ticket,
+    calls: Calls<C>,
+    /// The writes that wait for room in a batch. Renews and reads need none, and queue in a lane.
+    writes: BTreeMap<Ticket, Write>,
+    backlog: Backlog,
+    last_id: u64,
     batches: Lane<Vec<u8>>,
+    last_batch: u64,
     /// The calls of the writes in the batch in flight, in order.
     writers: Vec<Ticket>,
-    checkpoints: Vec<(LeaseId, Option<Ttl>)>,
-    expired: Vec<LeaseId>,
+    /// The message is the context of the round's first attempt.
     rounds: Lane<u128>,
+    /// Each attempt has a context of its own: raft-rs would count an earlier attempt's heartbeats for a repeated one.
+    last_context: u128,
     /// The index that the round in flight has returned.
     read_index: Option<u64>,
 }
 
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Call {
-    Write(Write),
-    /// The core extends the lease at once, so that it cannot expire during the confirmation.
-    Renew(LeaseId),
-    Read,
-}
-
-#[derive(Debug)]
-struct Pending<C> {
-    call: Call,
-    caller: C,
-    deadline: Instant,
-}
-
 impl<C> Primary<C> {
-    pub(super) fn new(epoch: u64, settings: Settings) -> Self {
+    pub(super) fn new(epoch: u64, process: u64, settings: Settings) -> Self {
         Self {
             epoch,
             settings,
-            pending: BTreeMap::new(),
-            last_ticket: Ticket(0),
+            calls: Calls::new(settings.request_timeout),
+            writes: BTreeMap::new(),
+            backlog: Backlog::default(),
+            // A stored counter would repeat its IDs after a wipe or a backup. 51 random bits leave room below 2^53.
+            last_id: FIRST_ID + (mix(process, epoch) >> 13),
             batches: Lane::default(),
+            last_batch: 0,
             writers: Vec::new(),
-            checkpoints: Vec::new(),
-            expired: Vec::new(),
             rounds: Lane::default(),
+            // With the epoch in its context, a round cannot get the response to one of an earlier primary.
+            last_context: u128::from(epoch) << 64,
             read_index: None,
         }
     }
 
     pub(super) fn handle_call(&mut self, now: Instant, call: Call, caller: C, lessor: &mut Lessor) {
-        self.last_ticket.0 += 1;
-        let ticket = self.last_ticket;
-        let deadline = now + self.settings.request_timeout;
-        self.pending.insert(ticket, Pending { call, caller, deadline });
+        let ticket = self.calls.insert(now, call, caller);
         match call {
-            Call::Write(_) => _ = self.batches.queued.insert(ticket),
-            Call::Renew(id) => lessor.renew(now, ticket, id),
+            Call::Write(write) => _ = self.writes.insert(ticket, write),
+            Call::Renew(id) => {
+                // This promises nothing, but lets a client that keeps trying outlast a stall of the log.
+                lessor.try_renew(now, id);
+                self.confirm(ticket);
+            }
             Call::Read => self.confirm(ticket),
         }
     }
 
-    pub(super) fn handle_effect(&mut self, effect: Effect) {
+    pub(super) fn handle_effect(&mut self, effect: Effect, outputs: &mut Outputs<C>) {
         match effect {
-            Effect::Expired(batch) => self.expired.extend(batch.leases),
-            Effect::Checkpoint(all) => {
-                self.checkpoints.extend(all.iter().map(|it| (it.id, it.remaining)));
+            Effect::Expired(batch) => self.backlog.handle_expired(batch.leases),
+            Effect::Checkpoint(checkpoints) => self.backlog.handle_checkpoints(checkpoints),
+            Effect::Write(crate::Write::DeleteLease(id)) => self.backlog.handle_ended(id),
+            Effect::Renewed { ticket, result } => {
+                let response = result.map(|ttl| Response::Renewed { ttl });
+                self.respond(ticket, response.map_err(Into::into), outputs);
             }
-            Effect::Renewed { ticket, .. } => self.confirm(ticket),
             Effect::Write(_) | Effect::RangeDelete(_) | Effect::Host(_) => {}
         }
     }
@@ -88,20 +85,23 @@ impl<C> Primary<C> {
     /// Handles the results of the batch in flight, which is the only one of this epoch that can apply.
     pub(super) fn handle_batch(
         &mut self,
+        now: Instant,
         results: Vec<Result<Response, Error>>,
-        lessor: &Lessor,
+        lessor: &mut Lessor,
         outputs: &mut Outputs<C>,
     ) {
         for (ticket, result) in take(&mut self.writers).into_iter().zip(results) {
             self.respond(ticket, result.map_err(Into::into), outputs);
         }
         for ticket in self.batches.finish() {
-            self.handle_confirmed(ticket, lessor, outputs);
+            self.handle_confirmed(now, ticket, lessor, outputs);
         }
     }
 
-    pub(super) fn handle_read_index(&mut self, round: u128, index: u64) {
-        if self.rounds.in_flight() == Some(&round) {
+    pub(super) fn handle_read_index(&mut self, context: u128, index: u64) {
+        let attempts = self.rounds.in_flight().map(|first| *first..=self.last_context);
+        // The takeover was committed before the round began, so a lower index lacks the offset of a restored store.
+        if attempts.is_some_and(|attempts| attempts.contains(&context)) && index >= self.epoch {
             self.read_index.get_or_insert(index);
         }
     }
@@ -116,31 +116,33 @@ impl<C> Primary<C> {
     ) {
         if self.read_index.take_if(|index| *index <= applied).is_some() {
             for ticket in self.rounds.finish() {
-                self.handle_confirmed(ticket, lessor, outputs);
+                self.handle_confirmed(now, ticket, lessor, outputs);
             }
         }
         if self.core_timeout(lessor).is_some_and(|at| at <= now) {
             lessor.handle_timeout(now);
         }
         while let Some(effect) = lessor.poll_effect() {
-            self.handle_effect(effect);
+            self.handle_effect(effect, outputs);
         }
         self.time_out(now, lessor, outputs);
-        self.begin_batch();
+        if self.batches.in_flight().is_none() {
+            self.begin_batch(lessor);
+        }
         if self.rounds.in_flight().is_none() && !self.rounds.queued.is_empty() {
-            // With the epoch in its ID, a round cannot get the response to one of an earlier primary.
-            self.rounds
-                .begin(usize::MAX, |number, _| u128::from(self.epoch) << 64 | u128::from(number));
+            self.rounds.begin(self.last_context + 1);
         }
         let timeout = self.settings.election_timeout;
-        outputs.extend(self.batches.poll_transmit(now, timeout).map(Output::Propose));
-        outputs.extend(self.rounds.poll_transmit(now, timeout).map(Output::ReadIndex));
+        outputs.extend(self.batches.poll_transmit(now, timeout).cloned().map(Output::Propose));
+        if self.rounds.poll_transmit(now, timeout).is_some() {
+            self.last_context += 1;
+            outputs.push_back(Output::ReadIndex(self.last_context));
+        }
     }
 
     pub(super) fn poll_timeout(&self, lessor: &Lessor) -> Option<Instant> {
-        let call = self.pending.values().next().map(|it| it.deadline);
         let all = [
-            call,
+            self.calls.first().map(|(_, deadline)| deadline),
             self.core_timeout(lessor),
             self.batches.poll_timeout(),
             self.rounds.poll_timeout(),
@@ -152,41 +154,54 @@ impl<C> Primary<C> {
         for ticket in take(&mut self.writers) {
             self.respond(ticket, Err(RequestError::Unknown), outputs);
         }
-        let others = take(&mut self.pending).into_values();
-        outputs.extend(others.map(|it| Output::Respond(it.caller, Err(Error::NotPrimary.into()))));
+        while let Some((ticket, _)) = self.calls.first() {
+            self.respond(ticket, Err(Error::NotPrimary.into()), outputs);
+        }
     }
 
-    /// The core's timer waits for the batch in flight. That may revoke a lease and grant its ID anew, and an expiry or
-    /// a checkpoint from before would then hit the new lease.
+    /// The core's timer runs only when the next batch can take what it emits, which bounds the backlog. It also means
+    /// that no checkpoint can follow the batch in flight, on which [`State::apply`](super::State::apply) relies.
     fn core_timeout(&self, lessor: &Lessor) -> Option<Instant> {
-        lessor.poll_timeout().filter(|_| self.batches.in_flight().is_none())
+        let has_room = self.batches.in_flight().is_none() && !self.backlog.is_full();
+        lessor.poll_timeout().filter(|_| has_room)
     }
 
-    fn begin_batch(&mut self) {
-        let is_empty = self.batches.queued.is_empty()
-            && self.checkpoints.is_empty()
-            && self.expired.is_empty();
-        if is_empty || self.batches.in_flight().is_some() {
+    fn begin_batch(&mut self, lessor: &Lessor) {
+        let checkpoints = self.backlog.take_checkpoints();
+        let expired = self.backlog.take_expired(|id| {
+            let expiry = lessor.lookup(*id).and_then(|lease| lease.expiry);
+            lessor.is_expired(*id) && expiry.is_some_and(|at| !self.calls.has_renew_before(*id, at))
+        });
+        let writes = self.take_writes(lessor);
+        let is_empty = checkpoints.is_empty() && expired.is_empty() && writes.is_empty();
+        if is_empty && self.batches.queued.is_empty() {
             return;
         }
-        self.batches.begin(CALLS_PER_BATCH, |number, tickets| {
-            let mut writes = Vec::new();
-            for ticket in tickets {
-                if let Call::Write(write) = self.pending[ticket].call {
-                    self.writers.push(*ticket);
-                    writes.push(write);
+        self.last_batch += 1;
+        let number = self.last_batch;
+        let batch = Batch { epoch: self.epoch, number, checkpoints, expired, writes };
+        self.batches.begin(format::encode(&Entry::Batch(batch)));
+    }
+
+    /// Takes the writes of one batch, and gives each grant an ID that is free when it applies.
+    fn take_writes(&mut self, lessor: &Lessor) -> Vec<Write> {
+        let mut writes = Vec::new();
+        let mut granted = BTreeSet::new();
+        while writes.len() < EPOCH_BATCH.get()
+            && let Some((ticket, mut write)) = self.writes.pop_first()
+        {
+            if let Write::Grant { id, .. } = &mut write {
+                while id.is_none() {
+                    self.last_id += 1;
+                    *id = LeaseId::new(self.last_id.cast_signed())
+                        .filter(|id| lessor.lookup(*id).is_none() && !granted.contains(id));
                 }
+                granted.extend(*id);
             }
-            let checkpoints = take(&mut self.checkpoints);
-            let expired = take(&mut self.expired);
-            format::encode(&Entry::Batch(Batch {
-                epoch: self.epoch,
-                number,
-                checkpoints,
-                expired,
-                writes,
-            }))
-        });
+            self.writers.push(ticket);
+            writes.push(write);
+        }
+        writes
     }
 
     fn confirm(&mut self, ticket: Ticket) {
@@ -197,22 +212,30 @@ impl<C> Primary<C> {
         }
     }
 
-    fn handle_confirmed(&mut self, ticket: Ticket, lessor: &Lessor, outputs: &mut Outputs<C>) {
-        let Some(&Pending { call: Call::Renew(id), .. }) = self.pending.get(&ticket) else {
-            return self.respond(ticket, Ok(Response::Done), outputs);
-        };
-        // A lease that exists now was either extended, or granted after the renew arrived.
-        let renewed = lessor.lookup(id).map(|lease| Response::Renewed { ttl: lease.record.ttl });
-        self.respond(ticket, renewed.ok_or(Error::LeaseNotFound.into()), outputs);
+    fn handle_confirmed(
+        &mut self,
+        now: Instant,
+        ticket: Ticket,
+        lessor: &mut Lessor,
+        outputs: &mut Outputs<C>,
+    ) {
+        match self.calls.get(ticket) {
+            Some((Call::Renew(id), received)) => {
+                lessor.renew_received_at(now, received, ticket, id);
+            }
+            _ => self.respond(ticket, Ok(Response::Done), outputs),
+        }
     }
 
     fn time_out(&mut self, now: Instant, lessor: &mut Lessor, outputs: &mut Outputs<C>) {
-        while let Some((&ticket, pending)) = self.pending.first_key_value()
-            && pending.deadline <= now
+        while let Some((ticket, deadline)) = self.calls.first()
+            && deadline <= now
         {
-            if let Call::Renew(id) = pending.call {
+            if let Some((Call::Renew(id), _)) = self.calls.get(ticket) {
                 lessor.forget_renew(now, ticket, id);
+                lessor.release(id);
             }
+            self.writes.remove(&ticket);
             self.batches.queued.remove(&ticket);
             self.rounds.queued.remove(&ticket);
             self.respond(ticket, Err(RequestError::Unknown), outputs);
@@ -225,6 +248,6 @@ impl<C> Primary<C> {
         result: Result<Response, RequestError>,
         outputs: &mut Outputs<C>,
     ) {
-        outputs.extend(self.pending.remove(&ticket).map(|it| Output::Respond(it.caller, result)));
+        outputs.extend(self.calls.remove(ticket).map(|caller| Output::Respond(caller, result)));
     }
 }

@@ -2,14 +2,14 @@
 
 use alloc::vec::Vec;
 
-use super::format::{Batch, FormatError, Saved, Write};
+use super::FormatError;
+use super::format::{Batch, FIRST_ID, Header, Saved, Write};
 use crate::{
     Checkpoint, Command, Config, Error, Instant, LeaseId, LeaseRecord, Lessor, LogIndex, Response,
     Snapshot,
 };
 
-/// Issued IDs are far from those that clients choose, and exact as JSON numbers.
-const FIRST_ID: u64 = 1 << 52;
+type Results = Vec<Result<Response, Error>>;
 
 #[derive(Debug)]
 pub(super) struct State {
@@ -18,13 +18,17 @@ pub(super) struct State {
     epoch: Option<u64>,
     /// The number of the epoch's last batch.
     number: u64,
-    /// How many IDs were issued or passed over.
+    /// How many IDs were issued or passed over for grants without one.
     issued: u64,
 }
 
 impl State {
     pub(super) fn new(config: &Config) -> Self {
         Self { lessor: Lessor::new(config), epoch: None, number: 0, issued: 0 }
+    }
+
+    pub(super) fn epoch(&self) -> Option<u64> {
+        self.epoch
     }
 
     /// Applies a takeover. Returns false if the host has delivered that index before.
@@ -43,22 +47,26 @@ impl State {
         now: Instant,
         index: u64,
         batch: Batch,
-    ) -> Option<Vec<Result<Response, Error>>> {
+    ) -> Result<Option<Results>, FormatError> {
+        // A primary proposes only after its takeover, so that precedes the batch in the log.
+        if Some(batch.epoch) > self.epoch {
+            return Err(FormatError::MissedTakeover { epoch: batch.epoch });
+        }
         if Some(batch.epoch) != self.epoch || batch.number <= self.number {
-            return None;
+            return Ok(None);
         }
         self.number = batch.number;
-        let checkpoints = batch
-            .checkpoints
-            .into_iter()
-            .map(|(id, remaining)| Checkpoint { id, remaining })
-            .collect();
+        let checkpoints = batch.checkpoints.into_iter();
+        let checkpoints =
+            Vec::from_iter(checkpoints.map(|(id, remaining)| Checkpoint { id, remaining }));
+        // The backlog drops the checkpoints that a later one replaces, and the core still counts those.
+        self.lessor.clear_in_flight(&checkpoints);
         let revokes = batch.expired.into_iter().map(|id| Command::Revoke { id });
         for command in [Command::Checkpoint { checkpoints }].into_iter().chain(revokes) {
             // No caller waits for these results.
             let _ = self.lessor.apply(now, command);
         }
-        Some(batch.writes.into_iter().map(|it| self.write(now, LogIndex(index), it)).collect())
+        Ok(Some(batch.writes.into_iter().map(|it| self.write(now, LogIndex(index), it)).collect()))
     }
 
     pub(super) fn snapshot(&self) -> Option<Saved> {
@@ -68,22 +76,29 @@ impl State {
         Some(Saved { epoch, number: self.number, issued: self.issued, leases, items })
     }
 
-    pub(super) fn restore(
-        &mut self,
-        now: Instant,
-        saved: Option<Saved>,
-    ) -> Result<(), FormatError> {
-        let epoch = saved.as_ref().map(|saved| saved.epoch);
-        let Saved { number, issued, leases, items, .. } = saved.unwrap_or_default();
+    pub(super) fn header(&self) -> Header {
+        let digest = self.lessor.digest().as_u64();
+        Header { epoch: self.epoch, number: self.number, issued: self.issued, digest }
+    }
+
+    pub(super) fn from_snapshot(config: &Config, saved: Saved) -> Result<Self, FormatError> {
+        let Saved { epoch, number, issued, leases, items } = saved;
         let leases = leases
             .into_iter()
             .map(|(id, ttl, remaining)| LeaseRecord { id, ttl, remaining })
             .collect();
-        self.lessor.recover(now, &Snapshot { leases, items }).map_err(|_| FormatError::Corrupt)?;
-        self.epoch = epoch;
-        self.number = number;
-        self.issued = issued;
-        Ok(())
+        let lessor = recover(config, &Snapshot { leases, items }).ok_or(FormatError::Corrupt)?;
+        Ok(Self { lessor, epoch: Some(epoch), number, issued })
+    }
+
+    pub(super) fn from_rows(
+        config: &Config,
+        header: &Header,
+        rows: &Snapshot,
+    ) -> Result<Self, FormatError> {
+        let &Header { epoch, number, issued, digest } = header;
+        let lessor = recover(config, rows).filter(|lessor| lessor.digest().as_u64() == digest);
+        Ok(Self { lessor: lessor.ok_or(FormatError::RowsDiffer)?, epoch, number, issued })
     }
 
     fn write(&mut self, now: Instant, index: LogIndex, write: Write) -> Result<Response, Error> {
@@ -109,4 +124,9 @@ impl State {
             }
         }
     }
+}
+
+fn recover(config: &Config, snapshot: &Snapshot) -> Option<Lessor> {
+    let mut lessor = Lessor::new(config);
+    lessor.recover(Instant::ZERO, snapshot).ok().map(|()| lessor)
 }

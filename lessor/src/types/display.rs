@@ -83,7 +83,7 @@ fn keys(items: &[Item]) -> impl Display {
     list(items, "no items")
 }
 
-fn list<T: Display>(words: &[T], nothing: &'static str) -> impl Display {
+pub(crate) fn list<T: Display>(words: &[T], nothing: &'static str) -> impl Display {
     fmt::from_fn(move |f| {
         if words.is_empty() {
             return f.write_str(nothing);

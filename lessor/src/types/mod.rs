@@ -2,7 +2,7 @@
 
 pub(crate) mod command;
 pub(crate) mod digest;
-mod display;
+pub(crate) mod display;
 pub(crate) mod effect;
 pub(crate) mod lease;
 pub(crate) mod listing;

@@ -40,8 +40,10 @@ fn exists(root: &Path, word: &str) -> Option<bool> {
     }
     let read =
         |group| fs::read_to_string(root.join(format!("lessor/tests/it/{group}/{file}.rs"))).ok();
-    let tests =
-        [".", "core", "driver", "member", "store"].into_iter().find_map(read).unwrap_or_default();
+    let tests = [".", "core", "driver", "epoch", "member", "store"]
+        .into_iter()
+        .find_map(read)
+        .unwrap_or_default();
     let lines: Vec<_> = tests.lines().map(str::trim).collect();
     let is_test = |line: &str| line.starts_with("#[test]") || line.starts_with("#[tokio::test");
     let found = lines.windows(2).any(|pair| {

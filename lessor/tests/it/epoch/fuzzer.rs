@@ -1,14 +1,16 @@
 //! An [`EpochLessor`] keeps its promises on a log that only orders entries: any member's proposal may commit at any
 //! time, any number of times.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use lessor::epoch::{EpochLessor, Output};
-use lessor::{Config, Instant, Item, LeaseId, RequestError, Response, Ttl};
+use lessor::epoch::{FormatError, Output};
+use lessor::knobs::{self, EPOCH_BATCH};
+use lessor::{Config, Instant, LeaseId, RequestError, Response, Ttl};
 use test_support::fuzz::{self, Fuzzer, Offers, when};
 
 use super::history::{Ask, History, MIN_TTL};
+use super::load;
+use super::member::{Disk, Entry, Keys, Member, Snapshot};
 
 type Case = fuzz::Case<Step>;
 
@@ -22,10 +24,14 @@ const FUZZER: Fuzzer = Fuzzer {
         "keys deleted",
         "older snapshot",
         "read index",
+        "recovered rows",
+        "backup",
+        "forgotten offset",
+        "renew keeps its lease",
+        "heavy load",
     ],
 };
 const MEMBERS: usize = 2;
-const ELECTION_TIMEOUT: Duration = Duration::from_millis(500);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[test]
@@ -38,6 +44,9 @@ fn fuzzer() {
             world.check(case);
         }
         world.finish(case);
+        if case.one_in(4) {
+            load::run(case);
+        }
     });
 }
 
@@ -52,18 +61,15 @@ enum Step {
     Apply(usize),
     Redeliver(usize),
     Install(usize),
+    Save(usize),
     Restart(usize),
+    Wipe,
+    Backup,
     Deliver,
     Repeat,
     Lose,
     Put,
     Tick,
-}
-
-#[derive(Clone, Debug)]
-enum Entry {
-    Leases(Vec<u8>),
-    Put(Item, Option<LeaseId>),
 }
 
 #[derive(Clone, Debug)]
@@ -73,79 +79,53 @@ enum Message {
     ReadIndex(u128, u64),
 }
 
-/// The keys that have a lease.
-type Keys = BTreeMap<Item, LeaseId>;
-
-struct Member {
-    leases: EpochLessor<usize>,
-    keys: Keys,
-    /// The number of applied entries. The first has index 0.
-    applied: usize,
-    leads: bool,
-}
-
 struct World {
     now: Instant,
     config: Config,
     members: Vec<Member>,
     /// A follower that applies each entry as it commits.
     witness: Member,
-    log: Vec<Entry>,
+    /// The entries with their indexes.
+    log: Vec<(u64, Entry)>,
+    /// How many of the entries the cluster has only from its backup.
+    restored: usize,
+    next_index: u64,
+    offset: Offset,
     /// The witness's state after each number of entries.
-    snapshots: Vec<(Option<Vec<u8>>, Keys)>,
+    snapshots: Vec<Snapshot>,
     in_flight: Vec<(usize, Message)>,
     sent: Vec<(usize, Message)>,
     history: History,
 }
 
-impl Member {
-    fn new(case: &Case, config: &Config) -> Self {
-        let leases = EpochLessor::new(config, ELECTION_TIMEOUT, case.bits());
-        let leases = if case.one_in(2) { leases.with_read_index() } else { leases };
-        Self { leases, keys: Keys::new(), applied: 0, leads: false }
-    }
-
-    fn apply(&mut self, case: &Case, now: Instant, entry: &Entry) {
-        let index = self.applied as u64;
-        self.applied += 1;
-        match entry.clone() {
-            Entry::Leases(bytes) => {
-                for key in self.leases.apply(now, index, &bytes).unwrap() {
-                    case.reach("keys deleted", true);
-                    assert!(self.keys.remove(&key).is_some(), "{key} is deleted without a lease");
-                }
-                return;
-            }
-            Entry::Put(key, Some(id)) => {
-                self.keys.extend(self.leases.attach(key.clone(), id).map(|()| (key, id)));
-            }
-            Entry::Put(key, None) => {
-                self.keys.remove(&key);
-                self.leases.detach(key);
-            }
-        }
-        self.leases.handle_applied(now, index);
-    }
-
-    fn snapshot(&self) -> (Option<Vec<u8>>, Keys) {
-        (self.leases.snapshot(), self.keys.clone())
-    }
+/// Whether the host adds an offset to the indexes of a restored cluster.
+#[derive(Clone, Copy, PartialEq, Debug)]
+enum Offset {
+    Added,
+    Forgotten,
+    /// It was forgotten, and a member has said so.
+    Reported,
 }
 
 impl World {
     fn new(case: &Case) -> Self {
+        knobs::set([(EPOCH_BATCH.name.into(), case.pick(&[1, 2, EPOCH_BATCH.default]))].into());
         let config = Config::default()
             .with_min_ttl(MIN_TTL)
             .with_extend(Duration::ZERO)
             .with_retry_interval(Duration::from_millis(case.pick(&[100, 1_000])))
             .with_checkpoint_interval(Duration::from_millis(case.pick(&[300, 1_000_000])))
             .with_request_timeout(REQUEST_TIMEOUT);
+        let member = |_| Member::start(case, &config, case.one_in(2).then(Disk::default));
         Self {
             now: Instant::ZERO,
-            members: (0..MEMBERS).map(|_| Member::new(case, &config)).collect(),
-            witness: Member::new(case, &config),
+            members: (0..MEMBERS).map(member).collect(),
+            witness: Member::start(case, &config, None),
             config,
             log: Vec::new(),
+            restored: 0,
+            next_index: case.pick(&[0, 1_000]),
+            offset: Offset::Added,
             snapshots: vec![(None, Keys::new())],
             in_flight: Vec::new(),
             sent: Vec::new(),
@@ -162,7 +142,8 @@ impl World {
             offers.add(when(member.applied < self.log.len(), 10), Step::Apply(number));
             offers.add(when(member.leads, 6), Step::Settle(number));
             offers.optional(when(member.leads, 2), Step::Follow(number));
-            offers.optional(when(member.applied > 0, 1), Step::Redeliver(number));
+            offers.optional(when(member.applied > self.restored, 1), Step::Redeliver(number));
+            offers.add(when(member.disk.is_some(), 3), Step::Save(number));
             offers.optional(1, Step::Install(number));
             offers.optional(1, Step::Restart(number));
         }
@@ -171,6 +152,9 @@ impl World {
         offers.optional(when(!self.in_flight.is_empty(), 3), Step::Lose);
         offers.optional(when(!self.sent.is_empty(), 4), Step::Repeat);
         offers.optional(4, Step::Put);
+        let has_history = self.log.len() > self.restored + 10;
+        offers.optional(when(has_history, 1), Step::Wipe);
+        offers.optional(when(has_history, 1), Step::Backup);
     }
 
     fn take(&mut self, case: &Case, step: Step) {
@@ -194,9 +178,11 @@ impl World {
             Step::Apply(member) => self.apply(case, member),
             Step::Redeliver(member) => {
                 let member = &mut self.members[member];
-                let index = case.index(member.applied);
-                if let Entry::Leases(bytes) = &self.log[index] {
-                    assert_eq!(member.leases.apply(self.now, index as u64, bytes), Ok(vec![]));
+                if let (index, Entry::Leases(bytes)) =
+                    case.pick(&self.log[self.restored..member.applied])
+                {
+                    let result = member.leases.apply(self.now, index, &bytes);
+                    self.handle_result(case, result.map(|keys| assert_eq!(keys, [])));
                 }
             }
             Step::Install(member) => self.install(case, member),
@@ -204,8 +190,17 @@ impl World {
                 for call in self.history.calls.iter_mut().filter(|call| call.member == member) {
                     call.result.get_or_insert(Err(RequestError::Unknown));
                 }
-                self.members[member] = Member::new(case, &self.config);
-                self.install(case, member);
+                self.members[member] =
+                    Member::start(case, &self.config, self.members[member].disk.clone());
+                if self.members[member].disk.is_none() {
+                    self.install(case, member);
+                }
+            }
+            Step::Save(member) => self.members[member].save(),
+            Step::Wipe => self.restore(case, 0, Offset::Added),
+            Step::Backup => {
+                let offset = case.pick(&[Offset::Added, Offset::Added, Offset::Forgotten]);
+                self.restore(case, case.index(self.snapshots.len()), offset);
             }
             Step::Deliver => {
                 let message = self.in_flight.remove(case.index(self.in_flight.len()));
@@ -224,7 +219,7 @@ impl World {
 
     /// A lease, a free ID, or one that the next grants would get.
     fn draw_id(&self, case: &Case) -> LeaseId {
-        let others = [1, 1, (1 << 52) + 2].into_iter().filter_map(LeaseId::new);
+        let others = [1, 1, self.history.last_issued + 2].into_iter().filter_map(LeaseId::new);
         case.pick(&Vec::from_iter(self.history.leases().keys().copied().take(3).chain(others)))
     }
 
@@ -270,7 +265,9 @@ impl World {
     }
 
     fn commit(&mut self, case: &Case, entry: Entry) {
-        self.witness.apply(case, self.now, &entry);
+        let entry = (self.next_index, entry);
+        self.next_index += 1;
+        self.witness.apply(case, self.now, &entry).unwrap();
         let snapshot = self.witness.leases.lessor().snapshot();
         case.say(|| format!("  entry {} leaves {:?}", self.log.len(), snapshot.leases));
         case.reach("checkpoint", snapshot.leases.iter().any(|it| it.remaining.is_some()));
@@ -282,18 +279,45 @@ impl World {
 
     fn apply(&mut self, case: &Case, member: usize) {
         let member = &mut self.members[member];
-        member.apply(case, self.now, &self.log[member.applied]);
+        let result = member.apply(case, self.now, &self.log[member.applied]);
+        self.handle_result(case, result);
+    }
+
+    fn handle_result(&mut self, case: &Case, result: Result<(), FormatError>) {
+        if let Err(error) = result {
+            let is_about_offset = matches!(error, FormatError::IndexesRestarted { .. });
+            assert!(is_about_offset && self.offset != Offset::Added, "{error}");
+            case.reach("forgotten offset", true);
+            self.offset = Offset::Reported;
+        }
     }
 
     fn install(&mut self, case: &Case, member: usize) {
-        let applied = case.index(self.snapshots.len());
+        let applied = self.restored + case.index(self.snapshots.len() - self.restored);
         case.say(|| format!("  with {applied} entries"));
         let member = &mut self.members[member];
         case.reach("older snapshot", applied < member.applied);
-        let (leases, keys) = self.snapshots[applied].clone();
-        member.leases.restore(self.now, leases.as_deref()).unwrap();
-        member.keys = keys;
-        member.applied = applied;
+        member.install(self.now, applied, &self.snapshots[applied]);
+    }
+
+    /// Replaces the cluster by one with a new log, from the backup after `restored` entries.
+    fn restore(&mut self, case: &Case, restored: usize, offset: Offset) {
+        case.say(|| format!("  a new cluster from {restored} entries, offset {offset:?}"));
+        let highest = self.log.iter().map(|(index, _)| *index).max().unwrap_or_default();
+        self.next_index = if offset == Offset::Added && restored > 0 { highest + 1 } else { 0 };
+        self.offset = offset;
+        self.restored = restored;
+        self.log.truncate(restored);
+        self.snapshots.truncate(restored + 1);
+        self.in_flight.clear();
+        self.sent.clear();
+        self.history.handle_restore(restored);
+        for member in self.members.iter_mut().chain([&mut self.witness]) {
+            *member = Member::start(case, &self.config, case.one_in(2).then(Disk::default));
+            member.install(self.now, restored, &self.snapshots[restored]);
+            member.save();
+        }
+        case.reach("backup", !self.history.leases().is_empty());
     }
 
     fn settle(&mut self, case: &Case, member: usize) {
@@ -315,9 +339,20 @@ impl World {
         for (number, member) in self.members.iter_mut().enumerate() {
             while let Some(output) = member.leases.poll_output() {
                 let message = match output {
-                    Output::Propose(bytes) => Message::Proposal(bytes),
+                    Output::Propose(bytes) => {
+                        assert!(
+                            bytes.len() <= 10 + 50 * EPOCH_BATCH.get(),
+                            "an entry is too large"
+                        );
+                        Message::Proposal(bytes)
+                    }
                     Output::ReadIndex(round) => {
-                        Message::ReadIndex(round, self.log.len() as u64 - 1)
+                        let is_repeat = |(_, sent): &(_, _)| matches!(sent, Message::ReadIndex(it, _) if *it == round);
+                        assert!(
+                            !self.sent.iter().any(is_repeat),
+                            "a ReadIndex context is repeated"
+                        );
+                        Message::ReadIndex(round, self.next_index - 1)
                     }
                     Output::Respond(call, result) => {
                         case.say(|| format!("  call {call} gets {result:?}"));
@@ -346,7 +381,12 @@ impl World {
         let leader = case.index(MEMBERS);
         case.say(|| format!("the faults end, and member {leader} leads"));
         (0..MEMBERS).for_each(|member| self.hint(member, member == leader));
-        self.run(case, leader, 4);
+        self.run(case, leader, if self.offset == Offset::Added { 8 } else { 30 });
+        if self.offset == Offset::Reported {
+            self.restore(case, self.restored, Offset::Added);
+            return self.finish(case);
+        }
+        assert!(self.members[leader].leases.lessor().is_primary(), "no primary, and no error");
         let id = LeaseId::new(9).unwrap();
         for ask in [Ask::Grant(Some(id), Ttl::MIN), Ask::Renew(id), Ask::Read] {
             let call = self.call(case, leader, ask);

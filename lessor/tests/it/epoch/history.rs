@@ -35,6 +35,9 @@ pub(super) struct History {
     states: Vec<Leases>,
     granted: BTreeSet<Ttl>,
     issued: BTreeSet<LeaseId>,
+    pub(super) last_issued: i64,
+    /// The calls before this one went to a cluster that was wiped or restored.
+    first_call: usize,
 }
 
 impl History {
@@ -44,6 +47,8 @@ impl History {
             states: vec![Leases::new()],
             granted: [].into(),
             issued: [].into(),
+            last_issued: 0,
+            first_call: 0,
         }
     }
 
@@ -65,6 +70,12 @@ impl History {
         self.states.push(leases);
     }
 
+    /// A new cluster starts from the state after this many entries. It owes the old one's clients only new IDs.
+    pub(super) fn handle_restore(&mut self, entries: usize) {
+        self.states.truncate(entries + 1);
+        self.first_call = self.calls.len();
+    }
+
     /// `applied` is the number of entries that the responding member has applied.
     pub(super) fn handle_response(
         &mut self,
@@ -77,14 +88,19 @@ impl History {
         let is_right = match (call.ask, &result) {
             (_, Err(RequestError::NotPrimary { .. } | RequestError::Unknown)) => true,
             (Ask::Grant(chosen, asked), Ok(Response::Granted { id, ttl, .. })) => {
-                *ttl == asked.max(MIN_TTL)
-                    && chosen.map_or_else(|| self.issued.insert(*id), |it| it == *id)
+                if chosen.is_none() {
+                    assert!(self.issued.insert(*id), "an ID is issued twice: {id}");
+                    self.last_issued = id.get();
+                }
+                *ttl == asked.max(MIN_TTL) && chosen.is_none_or(|it| it == *id)
             }
             (Ask::Renew(id), Ok(Response::Renewed { ttl })) => {
                 during.any(|it| it.get(&id) == Some(ttl))
             }
             (Ask::Renew(id), Err(RequestError::Refused(Error::LeaseNotFound))) => {
-                during.any(|it| !it.contains_key(&id))
+                // An entry that replaces a lease leaves its ID free in between.
+                let before = self.states[call.began].get(&id);
+                before.is_none() || during.any(|it| it.get(&id) != before)
             }
             (Ask::Read, Ok(Response::Done)) => applied >= call.began,
             // One entry can revoke and grant an ID, so only the lease from before the call is sure to be gone.
@@ -109,16 +125,30 @@ impl History {
     }
 
     pub(super) fn check(&self, now: Instant, timeout: Duration) {
-        for call in &self.calls {
+        let calls = &self.calls[self.first_call..];
+        for call in calls {
             match (call.ask, &call.result) {
                 (_, None) => assert!(now < call.sent + timeout, "{call:?} is overdue"),
                 (_, &Some(Ok(Response::Granted { id, ttl, .. })))
                 | (Ask::Renew(id), &Some(Ok(Response::Renewed { ttl }))) => {
                     let revokes = |it: &Call| it.ask == Ask::Revoke(id) && it.ended > call.began;
-                    let is_kept = now >= call.sent + ttl.as_duration()
-                        || self.leases().get(&id) == Some(&ttl)
-                        || self.calls.iter().any(revokes);
-                    assert!(is_kept, "lease {id} has ended by {now}, within the TTL of {call:?}");
+                    if self.leases().get(&id) == Some(&ttl) || calls.iter().any(revokes) {
+                        continue;
+                    }
+                    let end = call.sent + ttl.as_duration();
+                    assert!(
+                        now >= end,
+                        "lease {id} has ended by {now}, within the TTL of {call:?}"
+                    );
+                    let was_timely = |it: &&Call| {
+                        it.ask == Ask::Renew(id) && it.began >= call.ended && it.sent < end
+                    };
+                    let not_found = Some(Err(Error::LeaseNotFound.into()));
+                    let failed = calls.iter().filter(was_timely).find(|it| it.result == not_found);
+                    assert!(
+                        failed.is_none(),
+                        "a lease has expired during a timely renew: {failed:?}"
+                    );
                 }
                 (Ask::Grant(_, ttl), Some(Err(error))) if *error != RequestError::Unknown => {
                     assert!(!self.granted.contains(&ttl), "{call:?} has taken effect");
