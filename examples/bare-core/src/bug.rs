@@ -17,7 +17,7 @@ pub(crate) enum Bug {
     /// The host checks its timer only while no request is waiting.
     StarvedTimer,
 
-    // docs/use/bare-core.md describes the mistakes of the replicated host.
+    // docs/use/replicated-store.md describes the mistakes of the replicated host.
     PutBeforeAttach,
     IgnoredPutAttaches,
     NoDetach,

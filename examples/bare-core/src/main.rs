@@ -59,7 +59,9 @@ fn standalone(bug: Option<Bug>) -> Testbed {
 
 #[cfg(test)]
 mod tests {
+    use lessor_sim::host::Options;
     use lessor_sim::record::report::{Report, Verdict};
+    use lessor_sim::record::trace::Focus;
     use lessor_sim::scenario::Script;
 
     use super::*;
@@ -92,6 +94,22 @@ mod tests {
             assert_eq!(run(&replicated(None), "replicated", text).verdict(), Verdict::Clean);
             assert_ne!(run(&replicated(Some(Bug::KeysStay)), "replicated", text).violations, []);
         }
+    }
+
+    #[test]
+    fn trace_describes_the_entries() {
+        let testbed = replicated(None);
+        let trace = |focus| {
+            let options = Options { focus, ..Options::default() };
+            testbed.replay_with(&testbed.scenario(0), &options).trace.to_string()
+        };
+        let all = trace(Focus { all: true, ..Focus::default() });
+        assert!(all.contains(" takeover by process ") && !all.contains("host command of"), "{all}");
+        let is_grant = |line: &&str| line.contains(" commits #") && line.contains(": grant lease ");
+        let grant = all.lines().find(is_grant).unwrap();
+        let id = grant.split(": grant lease ").nth(1).unwrap().split(',').next().unwrap();
+        let of_lease = trace(Focus { leases: [id.parse().unwrap()].into(), ..Focus::default() });
+        assert!(of_lease.contains(grant) && !of_lease.contains("takeover by"), "{of_lease}");
     }
 
     #[test]

@@ -6,13 +6,32 @@ use std::collections::BTreeSet;
 use std::fmt::{self, Display};
 use std::time::Duration;
 
+use lessor::epoch::{self, Description};
 use lessor::{
-    Change, Command, Error, LeaseId, MemberInput, Output, Request, RequestError, Response, Role,
-    Write,
+    Change, Command, Error, LeaseId, MemberInput, Output, Proposal, Request, RequestError,
+    Response, Role, Write,
 };
-pub(crate) use lessor_spec::words::{
-    SHOWN, answer, changes, ids_in_words, keys, list, output, proposal,
-};
+pub(crate) use lessor_spec::words::{SHOWN, answer, changes, ids_in_words, keys, list, output};
+
+/// Formats a command. An entry of an `EpochLessor` is shown by what it does.
+pub(crate) fn command(command: &Command) -> impl Display {
+    fmt::from_fn(move |f| match epoch_entry(command) {
+        Some(entry) => entry.fmt(f),
+        None => command.fmt(f),
+    })
+}
+
+pub(crate) fn proposal(proposal: &Proposal) -> String {
+    format!("{} of term {}: {}", proposal.sequence, proposal.term, command(&proposal.command))
+}
+
+/// The entry of an `EpochLessor` that a command carries as its whole payload.
+pub(crate) fn epoch_entry(command: &Command) -> Option<Description> {
+    let Command::Host(command) = command else { return None };
+    epoch::describe(&command.payload)
+        .ok()
+        .filter(|_| command.lease.is_none() && command.items.is_empty())
+}
 
 /// Formats a member's input.
 pub(crate) fn input(input: &MemberInput) -> impl Display {
@@ -67,7 +86,11 @@ pub(crate) fn leases_of_command(command: &Command) -> BTreeSet<LeaseId> {
         | Command::Attach { id, .. }
         | Command::Detach { id, .. }
         | Command::Claim { id, .. } => BTreeSet::from([*id]),
-        Command::Host(command) => command.lease.into_iter().collect(),
+        Command::Host(host) => host
+            .lease
+            .into_iter()
+            .chain(epoch_entry(command).iter().flat_map(Description::leases))
+            .collect(),
         Command::Checkpoint { checkpoints } => {
             checkpoints.iter().map(|checkpoint| checkpoint.id).collect()
         }

@@ -97,6 +97,15 @@ impl Recorder {
                     format!("receives proposal {}", text::proposal(proposal))
                 });
             }
+            // Without the tap, no member has a line for the entries that it applies.
+            Kind::Committed(Entry { index, proposal: Some(proposal), .. })
+                if text::epoch_entry(&proposal.command).is_some() =>
+            {
+                let leases = || text::leases_of_command(&proposal.command);
+                self.record_in_focus(at, None, "log", leases, |_| {
+                    format!("commits {index} {}", text::command(&proposal.command))
+                });
+            }
             Kind::Confirm(confirmation) => {
                 self.trace.absorb(at, member, "confirm", confirmation);
                 self.record_in_focus(at, member, "log", BTreeSet::new, |_| {
@@ -312,14 +321,14 @@ impl Recorder {
             Note::Deposed { leader, term } => {
                 format!("member {leader} no longer leads term {term}")
             }
-            Note::Lost { proposal, .. } => format!("lost: {}", proposal.command),
+            Note::Lost { proposal, .. } => format!("lost: {}", text::command(&proposal.command)),
             Note::Overwritten { count, .. } => {
                 format!("{count} entries overwritten by a newer leader")
             }
             Note::Installed { index, .. } => format!("installs a snapshot at {index}"),
             Note::Repeated => return,
             Note::Fenced { proposal, .. } => {
-                format!("rejected in term {}: {}", proposal.term, proposal.command)
+                format!("rejected in term {}: {}", proposal.term, text::command(&proposal.command))
             }
         };
         self.record(at, member, "log", words);
@@ -376,7 +385,8 @@ impl Recorder {
             return self.record(at, member, "apply", words);
         };
         let command = &proposal.command;
-        let words = format_args!("{} {command}", entry.index);
+        let shown = text::command(command);
+        let words = format_args!("{} {shown}", entry.index);
         let of_herd = match command {
             Command::Grant { id, .. }
             | Command::Revoke { id }

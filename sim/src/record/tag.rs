@@ -82,6 +82,7 @@ impl Tag {
             Kind::Log(note) => Self::of_note(note),
             // The output that caused these has a line already.
             Kind::Proposed(_) | Kind::Confirm(_) => Topic::Routine.into(),
+            Kind::Committed(entry) => Self::of_entry(entry),
             Kind::Heard(packet) => Self::of_packet(packet),
             Kind::Input(input) => Self::of_input(input)?,
             Kind::Output(output) => Self::of_output(event, output, oracle),
