@@ -3,18 +3,19 @@
 
 # The sessions of a cluster share one election, so each round has new clusters. They run side by side.
 step_sessions() {
-    local faults=${FAULTS:-none kill power_loss pause isolate freeze_follower freeze_leader kill_all stop}
-    local round server fault name failed=()
+    local faults=${FAULTS:-none kill power_loss long_power_loss pause isolate cut_clients freeze_follower freeze_leader kill_all stop stop_each}
+    local rounds=${ROUNDS:-5} round server fault name failed=()
     install_packages iproute2 nftables
     unshare --net true || fail 'cannot create a network namespace; run as root'
     : >"$work/sessions"
-    for round in $(seq "${ROUNDS:-5}"); do
+    for round in $(seq "$rounds"); do
         for fault in $faults; do
             for server in lessor etcd; do
                 # The PID namespace ends a cluster's processes with it.
-                PROGRAMS=$programs SERVER=$server FAULT=$fault RESULTS=$work/sessions background "$fault-$server-$round" \
+                PROGRAMS=$programs SERVER=$server FAULT=$fault ROUND=$round ROUNDS=$rounds RESULTS=$work/sessions \
+                    background "$fault-$server-$round" \
                     unshare --net --pid --mount-proc --kill-child hosts/etcd/consumers/run sessions-of-cluster
-                # About six clusters run at a time. Many more would starve the servers on two cores.
+                # About seven clusters run at a time. Many more would starve the servers on two cores.
                 sleep 12
             done
         done
@@ -32,16 +33,16 @@ step_sessions() {
 
 # One fault on one cluster. Only step_sessions runs this.
 step_sessions_of_cluster() {
-    local launcher=launch_member cells=({pings,no_pings}-{5,10,20,30}) sessions=() copies=6
+    local launcher=launch_member cells=({pings,no_pings}-{5,10,20,30}) sessions=() copies=${SESSIONS:-6}
     local cell copy session leader follower term
     local -A renews=()
     prepare_network
     start_cluster "$SERVER" 1 2 3
     [ "$SERVER" != lessor ] || cells+=(native-10)
     for cell in "${cells[@]}"; do
-        for copy in $(seq $copies); do
+        for copy in $(seq "$copies"); do
             sessions+=("$cell-$copy")
-            background "$cell-$copy" hold_session "${cell%-*}" "${cell#*-}" ${#sessions[@]}
+            background "$cell-$copy" hold_session "${cell%-*}" "${cell#*-}" ${#sessions[@]} "$copy"
         done
     done
     # A fixed wait, because waiting for a renew would tie the fault to its phase.
@@ -53,12 +54,11 @@ step_sessions_of_cluster() {
     leader=$(leader)
     follower=$(follower)
     term=$(term_at "$follower")
-    background observation sleep 45
     "fault_$FAULT"
     # Responses that were in flight at the fault must not count.
     sleep 1
     for session in "${sessions[@]}"; do renews[$session]=$(count_renews "$session"); done
-    wait "${pids[observation]}"
+    sleep 45
     for cell in "${cells[@]}"; do count_lost "$cell"; done >"$work/counts"
     check_cluster
     cat "$work/counts" >>"$RESULTS"
@@ -80,16 +80,20 @@ launch_member() {
     exec setpriv --regid "247$1" --clear-groups "${@:2}"
 }
 
-# hold_session pings|no_pings|native TTL NUMBER
+# hold_session pings|no_pings|native TTL NUMBER COPY
 hold_session() {
     # etcdctl takes the first connection that is ready, so the order of the endpoints rotates.
-    local a=$(($3 % 3 + 1)) b=$((($3 + 1) % 3 + 1)) c=$((($3 + 2) % 3 + 1)) options=()
-    # Up to a third of the longest TTL.
-    sleep "$((SRANDOM % 10000))e-3"
-    [ "$1" != native ] || exec "$programs/examples/session" "$2" 127.0.0.1:247{"$a","$b","$c"}2
+    local members=($(($3 % 3 + 1)) $((($3 + 1) % 3 + 1)) $((($3 + 2) % 3 + 1))) addresses endpoints options=()
+    [ "$FAULT" != stop_each ] || members=("${members[0]}")
+    addresses=("${members[@]/#/127.0.0.1:247}")
+    # etcdctl renews at its first tick of 500 ms after a third of the TTL. The copies of all rounds divide that period evenly.
+    local period_ms=$((($2 * 2 / 3 + 1) * 500)) slot=$((($4 - 1) * ROUNDS + ROUND - 1))
+    sleep "$((period_ms * slot / (copies * ROUNDS)))e-3"
+    [ "$1" != native ] || exec "$programs/examples/session" "$2" "${addresses[@]/%/2}"
     [ "$1" = pings ] || options=(--keepalive-time 0)
-    try_call $a lease/grant "{\"ID\": $3, \"TTL\": $2}" 5 || fail 'the grant has failed'
-    exec etcdctl --endpoints "$(url $a),$(url $b),$(url $c)" "${options[@]}" lease keep-alive "$(printf %x "$3")"
+    try_call "${members[0]}" lease/grant "{\"ID\": $3, \"TTL\": $2}" 5 || fail 'the grant has failed'
+    printf -v endpoints 'http://%s0,' "${addresses[@]}"
+    exec etcdctl --endpoints "${endpoints%,}" "${options[@]}" lease keep-alive "$(printf %x "$3")"
 }
 
 count_renews() {
@@ -117,7 +121,7 @@ check_cluster() {
     local member last_term
     last_term=$(term_at $((follower % 3 + 1)))
     case $FAULT in
-    none | freeze_follower) [ "$last_term" = "$term" ] || fail 'a healthy leader was deposed; is the machine overloaded?' ;;
+    none | freeze_follower | cut_clients) [ "$last_term" = "$term" ] || fail 'a healthy leader was deposed; is the machine overloaded?' ;;
     # An election can take longer than the pause.
     pause) ;;
     *) [ "$last_term" -gt "$term" ] || fail 'the fault has caused no election' ;;
@@ -136,6 +140,8 @@ fault_none() { :; }
 fault_kill() { outage KILL "$leader"; }
 fault_kill_all() { outage KILL 1 2 3; }
 fault_stop() { outage TERM "$leader"; }
+fault_power_loss() { power_loss 10; }
+fault_long_power_loss() { power_loss 25; }
 fault_freeze_leader() { freeze "$leader"; }
 fault_freeze_follower() { freeze "$follower"; }
 
@@ -152,14 +158,34 @@ fault_isolate() {
     pass_packets
 }
 
-fault_power_loss() {
+fault_cut_clients() {
+    local ports='{ 24710, 24712, 24720, 24722, 24730, 24732 }'
+    nft "add rule faults drops tcp sport $ports drop
+        add rule faults drops tcp dport $ports counter drop"
+    sleep 8
+    expect 'counter packets [1-9]' nft list chain faults drops
+    nft flush chain faults drops
+}
+
+# Under this fault, each client has only one endpoint.
+fault_stop_each() {
+    local member
+    for member in 1 2 3; do
+        [ $member = 1 ] || sleep 15
+        outage TERM $member
+        await 10 "member $member to be healthy" is_healthy $member
+    done
+}
+
+# power_loss SECONDS
+power_loss() {
     drop_packets "$leader" "247${leader}0-247${leader}2"
     stop "$leader"
     # The sockets of the dead process would retransmit their FINs after the outage.
     ss --tcp --kill state fin-wait-1 >"$work/orphans"
     [ -z "$(ss --tcp --no-header state fin-wait-1 "sport = 247${leader}0")" ] ||
         fail 'cannot destroy sockets; the kernel needs CONFIG_INET_DIAG_DESTROY'
-    sleep 10
+    sleep "$1"
     pass_packets
     start_member "$leader"
 }
