@@ -86,8 +86,8 @@ hold_session() {
     local members=($(($3 % 3 + 1)) $((($3 + 1) % 3 + 1)) $((($3 + 2) % 3 + 1))) addresses endpoints options=()
     [ "$FAULT" != stop_each ] || members=("${members[0]}")
     addresses=("${members[@]/#/127.0.0.1:247}")
-    # etcdctl renews at its first tick of 500 ms after a third of the TTL. The copies of all rounds divide that period evenly.
-    local period_ms=$((($2 * 2 / 3 + 1) * 500)) slot=$((($4 - 1) * ROUNDS + ROUND - 1))
+    # etcdctl renews every third of the TTL, rounded up to 500 ms. The copies of all rounds divide that period evenly.
+    local period_ms=$(((($2 * 2 + 2) / 3) * 500)) slot=$((($4 - 1) * ROUNDS + ROUND - 1))
     sleep "$((period_ms * slot / (copies * ROUNDS)))e-3"
     [ "$1" != native ] || exec "$programs/examples/session" "$2" "${addresses[@]/%/2}"
     [ "$1" = pings ] || options=(--keepalive-time 0)

@@ -49,7 +49,7 @@ impl fmt::Display for FormatError {
             ),
             Self::IndexesRestarted { index, epoch } => write!(
                 f,
-                "a new lease entry has index {index}, but the restored leases have applied index {epoch}, so the log's indexes have started again; restore the backup with an offset that is added to every index (docs/use/replicated-store.md#back-up-and-restore)"
+                "a new lease entry has index {index}, but the restored leases have a takeover at index {epoch}, so the log's indexes have started again; restore the backup with an offset that is added to every index (docs/use/replicated-store.md#back-up-and-restore)"
             ),
         }
     }
