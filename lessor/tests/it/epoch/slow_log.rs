@@ -143,7 +143,7 @@ fn fullest_entry_is_within_the_bound() {
     let mut alone = Alone::with_config(&Config::default().with_revoke_rate(rate));
     let grant = |alone: &mut Alone, number, ttl| {
         alone.call(|leases, now, caller| {
-            leases.grant(now, LeaseId::new(i64::MIN + number), ttl, caller)
+            leases.grant(now, LeaseId::new(i64::MIN + number), ttl, caller);
         })
     };
     for number in 0..2 * COUNT {
