@@ -23,7 +23,7 @@
 //! | test an application's locks and elections | [`Simulation`], in an ordinary `#[test]` |
 //! | test your own store, log or host | [`host::Testbed`], and `main` for the command line |
 //! | add a checker or a fault | [`judge::Checker`], [`fault::Injector`] |
-//! | replay a scenario file from code | [`scenario::Scenario`], [`record::report::Report`] |
+//! | replay a scenario file from code | [`scenario::Script`], [`record::report::Report`] |
 //!
 //! Application tests build faster with `--cfg lessor_sim_no_cli`, which leaves out the command line and its campaigns.
 

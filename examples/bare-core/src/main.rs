@@ -89,6 +89,11 @@ mod tests {
     #[test]
     fn readme_file_judges_this_host() {
         let file = include_str!("../../../scenarios/failover.toml");
+        // A standalone host gets one member, whose power loss is an outage.
+        let brief = file.replace("25s", "2s");
+        assert_eq!(run(&standalone(None), "bare-core", &brief).verdict(), Verdict::Clean);
+        // Only the audit lets a lease end.
+        let file = &format!("{file}ending = {{}}");
         let guards = file.replace("client = \"etcd\", pings", "keep_alive");
         for text in [file, &guards] {
             assert_eq!(run(&replicated(None), "replicated", text).verdict(), Verdict::Clean);

@@ -68,7 +68,8 @@ pub(crate) struct Part {
     pub(crate) ends_ms: [u64; 2],
     pub(crate) missed: Share,
     pub(crate) doubtful: usize,
-    pub(crate) lapsed: Share,
+    /// The lapsed clients of each group.
+    pub(crate) lapsed: BTreeMap<String, Share>,
 }
 
 /// The least and the greatest value of a range among the missed seeds, and among the met ones.
@@ -177,8 +178,10 @@ impl Answer {
             let Some(part) = parts.iter_mut().rfind(|it| it.ends_ms[0] <= *ms) else { continue };
             part.missed.record(self.missed.contains(seed));
             part.doubtful += usize::from(self.doubtful.contains(seed));
-            let shares = self.lapses.values().filter_map(|shares| shares.get(seed));
-            part.lapsed = shares.fold(part.lapsed, Share::plus);
+            for (group, shares) in &self.lapses {
+                let sum = part.lapsed.entry(group.clone()).or_default();
+                *sum = shares.get(seed).into_iter().fold(*sum, Share::plus);
+            }
         }
         parts
     }

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::results::FileResults;
 use super::seeds::{Ended, MergeError, Tally};
-use crate::host::HostError;
+use crate::host::{HostError, Testbed};
 use crate::record::report::Verdict;
 use crate::scenario::{PartName, Script};
 
@@ -70,10 +70,11 @@ impl FileCampaign {
 }
 
 impl FileTally {
-    pub(crate) fn script(&self) -> Result<Script, HostError> {
+    pub(crate) fn script(&self, testbed: &Testbed) -> Result<Script, HostError> {
         let log =
             PartName::new(&self.log).ok_or_else(|| format!("there is no log {:?}", self.log))?;
-        Ok(Script::from_toml(format!("{}.toml", self.name), &self.scenario)?.moved_to(&log)?)
+        let script = Script::from_toml(format!("{}.toml", self.name), &self.scenario)?;
+        Ok(testbed.with_defaults(&script)?.moved_to(&log)?)
     }
 
     pub(crate) fn verdict(&self) -> Verdict {

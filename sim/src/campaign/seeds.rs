@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -232,6 +232,7 @@ pub(crate) fn run_campaign(
     let start = Instant::now();
     let tally = Mutex::new(Tally::default());
     let failures = Mutex::new(BTreeMap::<String, u64>::new());
+    let misses = AtomicU64::new(0);
     let corpus = Mutex::new(Corpus::default());
     let corpus = || corpus.lock().unwrap_or_else(PoisonError::into_inner);
     let too_many = || {
@@ -251,7 +252,7 @@ pub(crate) fn run_campaign(
         let Some(seed) = campaign.seed(shard, number).filter(|_| !enough()) else { return false };
         begun(seed);
         let changed = if plan.guided { corpus().mutate(seed) } else { None };
-        let (outcome, scenario, report, verified) = run(plan, file, seed, changed);
+        let (outcome, scenario, report, verified) = run(plan, file, seed, changed, &misses);
         // Scenarios are large, and only a guided campaign needs them again.
         if plan.guided {
             corpus().add(&scenario, &report);
@@ -293,6 +294,9 @@ pub(crate) fn scenario_of(testbed: &Testbed, file: Option<&Script>, seed: u64) -
     }
 }
 
+/// Every seed of a file may miss an expectation, so only this many of those are replayed for that reason.
+const VERIFIED_MISSES: u64 = 3;
+
 /// Replays a seed, or the mutated scenario that replaces it. Also returns whether a second replay ran to check
 /// determinism. Unless the scenario is mutated, that replay runs in a fresh process.
 fn run(
@@ -300,6 +304,7 @@ fn run(
     file: Option<&Script>,
     seed: u64,
     changed: Option<Script>,
+    misses: &AtomicU64,
 ) -> (Outcome, Script, Report, bool) {
     let begin = Instant::now();
     let guided = changed.is_some();
@@ -307,7 +312,12 @@ fn run(
     let report = plan.testbed.run(&scenario, Job::Verdict(&Options::default()));
     let mut outcome = Outcome { guided, ..Outcome::new(&report) };
     outcome.wall_us = u64::try_from(begin.elapsed().as_micros()).unwrap_or(u64::MAX);
-    let verify = !outcome.fingerprint.is_empty() || (!guided && seed.is_multiple_of(VERIFIED));
+    let verify = match outcome.fingerprint.as_str() {
+        _ if !guided && seed.is_multiple_of(VERIFIED) => true,
+        "" => false,
+        super::EXPECTATION => misses.fetch_add(1, Ordering::Relaxed) < VERIFIED_MISSES,
+        _ => true,
+    };
     if verify {
         let again = if guided {
             Ok(plan.testbed.run(&scenario, Job::Plain).trace.hash())

@@ -11,6 +11,8 @@ use crate::record::fulfilment::Share;
 pub(crate) struct Summary<'a, T> {
     pub(crate) file: &'a FileResults<T>,
     pub(crate) seeds: usize,
+    /// What the defaults have chosen for the keys that the file leaves out.
+    pub(crate) assumed: Option<String>,
     /// Names a run that has missed an expectation.
     pub(crate) example: &'a dyn Fn(&Answer) -> Option<String>,
 }
@@ -35,6 +37,9 @@ impl<T> Summary<'_, T> {
             self.file.raised_ttl.iter().chain(&self.file.notes).map(|it| format!("  note: {it}\n")),
         );
         let has_miss = self.file.expectations.iter().any(|it| !it.missed.is_empty());
+        if let Some(assumed) = self.assumed.as_ref().filter(|_| all || has_miss) {
+            let _ = writeln!(lines, "  assumed: {assumed}");
+        }
         if let Some(clients) = self.file.clients.as_ref().filter(|_| all || has_miss) {
             let _ = writeln!(lines, "  clients: {clients}");
         }
@@ -65,7 +70,8 @@ impl<T> Summary<'_, T> {
 
     /// The sentences below an expectation's result, each with the values that it summarises, if any.
     pub(crate) fn details<'a>(&'a self, answer: &'a Answer) -> Vec<(String, Option<&'a Samples>)> {
-        let mut details = Vec::new();
+        let example = (self.example)(answer).map(|it| (format!("for example in {it}"), None));
+        let mut details = Vec::from_iter(example);
         for Delays { step, least_ms, median_ms, most_ms, slowest_seed, ms_by_seed } in
             &answer.became_true
         {
@@ -92,18 +98,11 @@ impl<T> Summary<'_, T> {
             ));
         }
         let total = |shares: &BTreeMap<_, _>| shares.values().fold(Share::default(), Share::plus);
-        if answer.lapses.values().any(|shares| total(shares).count > 0) {
-            let groups =
-                answer.lapses.iter().map(|(group, it)| format!("{} in {group}", total(it)));
-            details.push((
-                format!("clients that lapsed: {}", Vec::from_iter(groups).join(", ")),
-                None,
-            ));
-        }
+        let lapsed = answer.lapses.iter().map(|(group, shares)| (group.clone(), total(shares)));
+        details.extend(describe_lapses(&lapsed.collect()).map(|it| (it, None)));
         if !answer.missed.is_empty() || !answer.doubtful.is_empty() {
             details.extend(self.by_range(answer));
         }
-        details.extend((self.example)(answer).map(|it| (format!("for example in {it}"), None)));
         details
     }
 
@@ -118,9 +117,7 @@ impl<T> Summary<'_, T> {
                 if doubtful > 0 {
                     let _ = write!(lines, ", and met with a caveat in {doubtful}");
                 }
-                if lapsed.count > 0 {
-                    let _ = write!(lines, "; clients that lapsed: {lapsed}");
-                }
+                lines.extend(describe_lapses(&lapsed).map(|it| format!("; {it}")));
             }
             details.push((lines, Some(&range.ms_by_seed)));
         }
@@ -130,6 +127,15 @@ impl<T> Summary<'_, T> {
         }
         details
     }
+}
+
+/// The share of each group, if any client has lapsed.
+fn describe_lapses(groups: &BTreeMap<String, Share>) -> Option<String> {
+    let shares = Vec::from_iter(groups.iter().map(|(group, share)| format!("{share} in {group}")));
+    groups
+        .values()
+        .any(|it| it.count > 0)
+        .then(|| format!("clients that lapsed: {}", shares.join(", ")))
 }
 
 /// Formats milliseconds as a duration that a scenario accepts.

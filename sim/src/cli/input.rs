@@ -147,7 +147,8 @@ pub(crate) fn load(tool: &Tool, path: &Path) -> Result<Script, u8> {
     } else {
         Script::from_file(path)
     };
-    let scenario = scenario.map_err(|error| refuse(&error))?;
+    let scenario =
+        scenario.and_then(|it| tool.testbed.with_defaults(&it)).map_err(|error| refuse(&error))?;
     tool.testbed.validate_script(&scenario).map_err(|unknown| {
         print_error(&format!("{}: {unknown}", path.display()));
         BAD_INPUT

@@ -82,7 +82,7 @@ impl Results {
 fn show_files(tool: &Tool, campaign: &FileCampaign, target: Target) -> Result<u8, HostError> {
     let mut scripts = Vec::new();
     for file in &campaign.files {
-        let script = file.script()?;
+        let script = file.script(&tool.testbed)?;
         tool.testbed.validate_script(&script)?;
         scripts.push(script);
     }

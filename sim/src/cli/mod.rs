@@ -186,7 +186,7 @@ impl Tool {
 
     /// The heading of a failure, followed by its label unless that would repeat it.
     fn headline(&self, verdict: Verdict, fingerprint: &str) -> String {
-        let heading = output::Heading::new(verdict, [fingerprint]);
+        let heading = output::Heading::new(self, verdict, [fingerprint]);
         if fingerprint == EXPECTATION {
             heading.to_string()
         } else {

@@ -62,16 +62,39 @@ pub(crate) struct Heading {
 
 impl Heading {
     /// The heading of runs with these fingerprints, of which `verdict` is the worst verdict.
-    pub(crate) fn new(verdict: Verdict, fingerprints: impl IntoIterator<Item: AsRef<str>>) -> Self {
-        let mut failures = fingerprints.into_iter().filter(|it| !it.as_ref().is_empty()).peekable();
-        let is_unmet = verdict == Verdict::Safety
-            && failures.peek().is_some()
-            && failures.all(|it| it.as_ref() == EXPECTATION);
-        Self { verdict, word: if is_unmet { "expectation failed" } else { verdict.word() } }
+    pub(crate) fn new(
+        tool: &Tool,
+        verdict: Verdict,
+        fingerprints: impl IntoIterator<Item: AsRef<str>>,
+    ) -> Self {
+        let liveness = || tool.testbed.checkers.properties().filter(|it| it.is_liveness);
+        Self::of_failures(verdict, fingerprints, |id| liveness().any(|it| it.id == id))
     }
 
     pub(crate) fn of(replayed: &Replayed) -> Self {
-        Self::new(replayed.verdict(), [fingerprint(&replayed.report)])
+        let report = &replayed.report;
+        let is_liveness =
+            report.panic.is_none() && report.violations.iter().all(|it| it.property.is_liveness());
+        Self::of_failures(replayed.verdict(), [fingerprint(report)], |_| is_liveness)
+    }
+
+    fn of_failures(
+        verdict: Verdict,
+        fingerprints: impl IntoIterator<Item: AsRef<str>>,
+        is_liveness: impl Fn(&str) -> bool,
+    ) -> Self {
+        let failures =
+            Vec::from_iter(fingerprints.into_iter().filter(|it| !it.as_ref().is_empty()));
+        let violated = || failures.iter().map(AsRef::as_ref).filter(|it| *it != EXPECTATION);
+        let word =
+            if verdict != Verdict::Safety || failures.is_empty() || !violated().all(is_liveness) {
+                verdict.word()
+            } else if violated().next().is_some() {
+                Verdict::Liveness.word()
+            } else {
+                "expectation failed"
+            };
+        Self { verdict, word }
     }
 }
 

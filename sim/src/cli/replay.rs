@@ -127,7 +127,8 @@ fn run_scenario(tool: &Tool, args: &ReplayArgs) -> Result<u8, u8> {
         print(&scenario.to_toml());
         return Ok(0);
     }
-    let scenario = scenario.drawn();
+    let file = scenario;
+    let scenario = file.drawn();
     check_members(args, scenario.members)?;
     let targets = Targets::open(args)?;
     let name = &scenario.name;
@@ -163,7 +164,8 @@ fn run_scenario(tool: &Tool, args: &ReplayArgs) -> Result<u8, u8> {
         let own = &scenario.log_name;
         besides.push(format!("note: this ran on the file's own log, {own}, and not on {log}"));
     }
-    besides.extend(notes(tool, &scenario, &replayed.report).iter().map(|it| format!("note: {it}")));
+    besides
+        .extend(notes(tool, &file, &replayed.report, true).iter().map(|it| format!("note: {it}")));
     if tool.verbose {
         besides.extend(
             replayed.report.misses().map(|miss| format!("note: {miss}, which `may_miss` allows")),

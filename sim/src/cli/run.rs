@@ -88,7 +88,9 @@ fn replay(tool: &Tool, args: &RunArgs, paths: &[PathBuf]) -> u8 {
         progress.done();
         let script = &scenarios[position].1;
         let path = replayed.path.display();
-        for note in notes(tool, script, &replayed.report) {
+        let is_in_focus =
+            args.paths.contains(&replayed.path) || replayed.verdict() != Verdict::Clean;
+        for note in notes(tool, script, &replayed.report, is_in_focus) {
             progress.print_above(&format!("note: {path}: {note}"));
         }
         if replayed.verdict() != Verdict::Clean {
@@ -137,8 +139,15 @@ fn replay(tool: &Tool, args: &RunArgs, paths: &[PathBuf]) -> u8 {
 }
 
 /// What qualifies the verdict of a file. A generated or shrunk one asks no question, and gets no note on its settings.
-pub(super) fn notes(tool: &Tool, script: &Script, report: &Report) -> Vec<String> {
-    let of_settings = script.describe_raised_ttl().into_iter().chain(tool.testbed.notes(script));
+/// A raised TTL is noted only for a file that `is_in_focus`, because the user has named it or it has failed.
+pub(super) fn notes(
+    tool: &Tool,
+    script: &Script,
+    report: &Report,
+    is_in_focus: bool,
+) -> Vec<String> {
+    let raised_ttl = script.describe_raised_ttl().filter(|_| is_in_focus);
+    let of_settings = raised_ttl.into_iter().chain(tool.testbed.notes(script));
     let caveats = script.expects.iter().filter_map(|expect| {
         let caveat = report.trace.fulfilment.met.get(&expect.id())?.as_ref()?;
         Some(format!("line {} was met, but {caveat}", expect.line))
@@ -202,7 +211,7 @@ fn summary(
         bases.iter().map(|(basis, runs)| format!("; {runs} checked {basis}")).collect();
     let verdict = format!(
         "{}: {}: {clean} clean, {} failed{bases}; liveness checked in {}; {} virtual s in {:.1} s, each replayed twice\n",
-        Heading::new(worst, replayed.iter().map(|one| fingerprint(&one.report))),
+        Heading::new(tool, worst, replayed.iter().map(|one| fingerprint(&one.report))),
         count(replayed.len(), "scenario", "scenarios"),
         replayed.len() - clean,
         replayed.iter().filter(|one| one.report.is_liveness_checked()).count(),
@@ -237,7 +246,7 @@ fn summary(
             let explained = tool.testbed.run(scenario, Job::Explain(&report));
             text.push_str(&Evidence::of(&explained).to_text("  | "));
             let directory = Path::new(KEPT).join(&report.name);
-            if keep(&directory.join(SCENARIO), scenario, &report, &explained) {
+            if keep(&directory.join(SCENARIO), &scenario.drawn(), &report, &explained) {
                 kept = quote_path(directory.join(SCENARIO));
                 picture = format!("  # timeline: {}\n", directory.join(TIMELINE).display());
             }

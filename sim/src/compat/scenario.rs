@@ -13,8 +13,8 @@ use crate::scenario::recipe::Op;
 use crate::scenario::variables::Variables;
 use crate::scenario::{
     AnswerKind, AtMoment, Clocks, Condition, Configs, Delays, Disks, Ending, Expect, Expectation,
-    Fault, Herd, Injection, Instruction, NetworkSettings, Origin, PartName, Policy, ScenarioError,
-    Script, ScriptExpect, ScriptStep, Span, Upkeep,
+    Fault, Herd, Injection, Instruction, NetworkSettings, Origin, PartName, Policy, SCHEMA,
+    ScenarioError, Script, ScriptExpect, ScriptStep, Span, Upkeep,
 };
 
 /// The input of a simulated run: settings, requests, faults and expectations.
@@ -137,12 +137,13 @@ impl Scenario {
         });
         let of_file = (script.times_from != Origin::Start
             || !script.core.is_empty()
+            || script.schema > SCHEMA
             || script.ranges.is_some()
             || script.herds.iter().any(|herd| herd.policy != Policy::Plain))
         .then_some(1);
         let lines = steps.map(|it| it.line).chain(expects.map(|it| it.line));
         let Some(line) = lines.min().or(of_file) else { return Ok(script.into()) };
-        let message = "a `Scenario` has no fields for what schemas 6 to 8 add, such as roles, ranges and `lock`; load \
+        let message = "a `Scenario` has no fields for what schemas 6 to 9 add, such as roles, ranges and `lock`; load \
                        the file with `Script::from_file`, and run it with `Testbed::replay_script`";
         Err(ScenarioError::Invalid { path: path.to_owned(), line, message: message.to_owned() })
     }
@@ -314,6 +315,7 @@ impl From<&Scenario> for Script {
         let times_from = Origin::Start;
         let core = Variables::default();
         let is_log_required = false;
+        let schema = SCHEMA;
         let ranges = None;
         let herds = scenario.herds.iter().cloned().map(Into::into).collect();
         let expects =
@@ -324,6 +326,7 @@ impl From<&Scenario> for Script {
             times_from,
             core,
             is_log_required,
+            schema,
             ranges,
             herds,
             expects

@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use lessor::{Error, Instant, Item, LeaseId, MemberId, Request, RequestError, Response, Ttl};
+use rand_chacha::rand_core::Rng;
 
 use super::etcd_client::{EtcdClient, Servers};
 use super::rotation::Rotation;
@@ -122,9 +123,12 @@ impl Lessee {
         &mut self,
         now: Duration,
         servers: Servers,
+        random: &mut dyn Rng,
     ) -> Option<&mut EtcdClient> {
         let Action::Stream { pings } = self.action else { return None };
-        Some(self.etcd.get_or_insert_with(|| Box::new(EtcdClient::new(now, pings, servers))))
+        Some(
+            self.etcd.get_or_insert_with(|| Box::new(EtcdClient::new(now, pings, servers, random))),
+        )
     }
 
     pub(crate) fn is_streaming(&self) -> bool {
@@ -190,6 +194,11 @@ impl Lessee {
 
     pub(crate) fn renews(&self) -> bool {
         self.keep_alive || self.renew_every.is_some() || matches!(self.policy, Policy::Etcd { .. })
+    }
+
+    /// Whether the client calls the members over the network, with a timeout for each call.
+    pub(crate) fn is_loop(&self) -> bool {
+        !self.keep_alive && self.etcd.is_none()
     }
 
     /// Whether the next request is a guard's first renew.

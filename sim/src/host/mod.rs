@@ -107,10 +107,10 @@ impl Testbed {
     ///
     /// # Panics
     ///
-    /// If the script names a part that this testbed does not have.
+    /// If the script names a part that this testbed does not have, or a member that its host cannot have.
     #[must_use]
     pub fn replay_script(&self, script: &Script) -> Report {
-        self.run(script, Job::Plain)
+        self.run(&self.with_defaults(script).unwrap_or_else(|error| panic!("{error}")), Job::Plain)
     }
 
     /// Replays a scenario for a job.

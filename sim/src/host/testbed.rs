@@ -22,7 +22,7 @@ use crate::env::journal::JournalBackend;
 use crate::fault::{self, Injector};
 use crate::generate::Selection;
 use crate::judge::{Registry, registry};
-use crate::scenario::{PartName, Script};
+use crate::scenario::{Environment, PartName, ScenarioError, Script};
 
 /// Runs a member on a simulated machine.
 ///
@@ -230,6 +230,20 @@ impl Testbed {
         Err(format!("{name}: it has {members} {noun}, but the host \"{host}\" {limit}").into())
     }
 
+    /// Gives a file of schema 9 the members and the log that its host can use, unless it states them.
+    pub(crate) fn with_defaults(&self, file: &Script) -> Result<Script, ScenarioError> {
+        // Validation reports an unknown host.
+        let Some(host) = self.hosts.get(&file.host) else { return Ok(file.clone()) };
+        let (fewest, most) = host.guarantees().members().into_inner();
+        let own_log = self.log.clone().filter(|_| self.arguments.is_empty());
+        let default = Environment::default();
+        file.in_environment(&Environment {
+            members: default.members.clamp(fewest, most),
+            log: own_log.or((most == 1).then_some(PartName::LOCAL)),
+            ..default
+        })
+    }
+
     /// Says where a run of this file differs from what its author may assume.
     pub(crate) fn notes(&self, file: &Script) -> Vec<String> {
         let parts = [
@@ -246,7 +260,7 @@ impl Testbed {
             let own = own.as_ref().filter(|_| is_default)?;
             Some(format!("this ran on the built-in \"{named}\", and says nothing about yours; add {key} = \"{own}\" to the file"))
         });
-        unused.chain(file.describe_raised_intervals()).chain(file.describe_spared_herds()).collect()
+        unused.chain(file.notes()).collect()
     }
 
     /// The guarantees of a registered host.

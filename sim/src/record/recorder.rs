@@ -15,7 +15,7 @@ use crate::env::disk::PowerCut;
 use crate::env::packet::Content;
 use crate::env::raft::Note;
 use crate::judge::oracle::Oracle;
-use crate::judge::{Asker, Event, Exchange, GuardNews, Kind, OverBy};
+use crate::judge::{Asker, Event, Exchange, GuardNews, Kind, OverBy, Topic};
 use crate::model::text;
 use crate::record::tag::Tag;
 use crate::record::trace::{Focus, Line, Trace};
@@ -269,19 +269,21 @@ impl Recorder {
         }
     }
 
-    /// Records what has become of the keep-alive stream of a herd's client.
-    pub(crate) fn record_stream(
+    /// Records what has become of the connection of a herd's client.
+    pub(crate) fn record_connection(
         &mut self,
         at: Duration,
         member: Option<MemberId>,
-        renew: &Request,
+        request: &Request,
         label: &str,
     ) {
-        self.trace.aggregate(at, None, "clients", &(renew, member), label);
-        let leases = || text::leases_of_request(renew);
+        let mark = self.trace.mark();
+        self.trace.aggregate(at, None, "clients", &(request, member), label);
+        let leases = || text::leases_of_request(request);
         self.record_in_focus(at, None, "clients", leases, |_| {
-            format!("{renew}{}: {label}", of_member(member))
+            format!("{request}{}: {label}", of_member(member))
         });
+        self.trace.tag_since(mark, || Some(Tag::of_request(Topic::Error, request)));
     }
 
     /// Records why a client gets no response from a member. `label` is for the counts of client

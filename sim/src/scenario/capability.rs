@@ -108,7 +108,7 @@ impl Script {
     }
 
     /// Whether an action can have its whole effect with the scenario's log, store and host.
-    fn supports(&self, action: &Instruction) -> bool {
+    pub(super) fn supports(&self, action: &Instruction) -> bool {
         let Some(operation) = action.operation() else {
             return action.fault().is_none_or(|fault| fault.is_possible_on(&self.log_name));
         };

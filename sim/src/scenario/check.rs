@@ -17,14 +17,15 @@ use super::deployment::Settings;
 use super::error::sentence;
 use super::fault::unknown_member;
 use super::file::{self, Ask, File};
+use super::omitted::Omitted;
 use super::operation::Operation;
 use super::ranges::{self, Ranges};
 use super::settings::Delays;
 use super::span::Span;
 use super::variables::is_member;
 use super::{
-    AnswerKind, Fault, Instruction, PartName, SCHEMA, ScenarioError, Script, ScriptStep, notation,
-    step,
+    AnswerKind, Environment, Fault, Instruction, LATEST_SCHEMA, PartName, SCHEMA, ScenarioError,
+    Script, ScriptStep, notation, step,
 };
 
 use self::surroundings::{check_intervals, delays, disks, network};
@@ -32,16 +33,26 @@ use self::surroundings::{check_intervals, delays, disks, network};
 mod herds;
 mod surroundings;
 
-pub(super) fn parse(path: &Path, text: &str) -> Result<Script, ScenarioError> {
-    let Parsed { mut script, ranges, ending_line } = parse_with(path, text, &mut |it| it.least)?;
-    if !ranges.is_empty() {
-        let highest = parse_with(path, text, &mut |it| it.most)?.script;
+pub(super) fn parse(
+    path: &Path,
+    text: &str,
+    environment: &Environment,
+) -> Result<Script, ScenarioError> {
+    let Parsed { mut script, ranges, omitted, ending_line } =
+        parse_with(path, text, environment, &mut |it| it.least)?;
+    if !ranges.is_empty() || omitted.any {
+        let highest = parse_with(path, text, environment, &mut |it| it.most)?.script;
         // Each rule between durations bounds some by another key's, as `duration` bounds `at`. So these draws are
         // the worst cases.
         for key in BTreeSet::from_iter(ranges.iter().map(|it| &it.key)) {
-            parse_with(path, text, &mut |it| if it.key == *key { it.least } else { it.most })?;
+            parse_with(path, text, environment, &mut |it| {
+                if it.key == *key { it.least } else { it.most }
+            })?;
         }
-        script.ranges = Some(Ranges { text: text.to_owned(), all: ranges, highest }.into());
+        let environment = environment.clone();
+        script.ranges = Some(
+            Ranges { text: text.to_owned(), all: ranges, highest, omitted, environment }.into(),
+        );
     }
     changes_of_the_group(&script)
         .and_then(|()| notation::check_names(&script, ending_line))
@@ -57,12 +68,14 @@ pub(super) fn parse(path: &Path, text: &str) -> Result<Script, ScenarioError> {
 pub(super) struct Parsed {
     pub(super) script: Script,
     ranges: Vec<ranges::Range>,
+    omitted: Omitted,
     ending_line: usize,
 }
 
 pub(super) fn parse_with(
     path: &Path,
     text: &str,
+    environment: &Environment,
     choose: &mut dyn FnMut(&ranges::Range) -> Duration,
 ) -> Result<Parsed, ScenarioError> {
     let ends: Vec<usize> = text.match_indices('\n').map(|(at, _)| at).collect();
@@ -77,18 +90,23 @@ pub(super) fn parse_with(
     // Another schema may have other fields, so check the version first.
     let head: file::Head = toml::from_str(text).map_err(syntax)?;
     let found = *head.schema.get_ref();
-    if !(1..=SCHEMA).contains(&found) {
+    if !(1..=LATEST_SCHEMA).contains(&found) {
         let path = path.to_path_buf();
         let line = line(head.schema.span().start);
         return Err(ScenarioError::OtherSchema { path, line, found });
     }
     let mut document = DeTable::parse(text).map_err(syntax)?;
     let ranges = ranges::substitute(document.get_mut(), &line, choose).map_err(diagnostic)?;
+    let omitted = match found {
+        9.. => Omitted::find(document.get_mut(), environment.members).map_err(diagnostic)?,
+        _ => Omitted::default(),
+    };
     let extracted = notation::extract(document.get_mut()).map_err(diagnostic)?;
     let file = File::deserialize(toml::Deserializer::from(document)).map_err(syntax)?;
     let ending_line =
         file.ending.as_ref().and_then(|it| it.core.first()).map_or(0, |it| line(it.span().start));
     let checker = Checker::new(&file).map_err(diagnostic)?;
+    let log_line = file.log.as_ref().map_or(1, |it| line(it.span().start));
     let log = checker.log(file.log).map_err(diagnostic)?;
     let upkeep = checker.upkeep(&log).map_err(diagnostic)?;
     if found >= 8 {
@@ -96,21 +114,26 @@ pub(super) fn parse_with(
         configs.try_for_each(check_intervals).map_err(diagnostic)?;
     }
     let defaults = if found < 7 { Config::default() } else { upkeep.default_config() };
+    let defaults = environment.config.clone().unwrap_or(defaults);
+    let deployment = if found < 9 { file.deployment } else { file.deployment.or_production() };
+    // Every server of etcd's client forwards, but a custom host may be unable to.
+    let has_etcd_client = file.herd.iter().any(|herd| herd.get_ref().client.is_some());
+    let forwards = (found >= 8 || has_etcd_client) && file.host == PartName::DRIVER;
     let mut scenario = Script {
+        schema: found.max(SCHEMA),
         name: path.file_stem().unwrap_or_default().to_string_lossy().into_owned(),
         story: story(text),
         seed: file.seed,
         may_miss: file.may_miss,
         twins: file.twins,
         commits_twice: file.commits_twice,
-        // A custom host may be unable to forward.
-        forwards: file.forwards.unwrap_or(found >= 8 && file.host == PartName::DRIVER),
+        forwards: file.forwards.unwrap_or(forwards),
         members: checker.members,
         duration: checker.duration,
         times_from: file.times_from,
         store: file.store,
         host: file.host,
-        deployment: Settings::new(file.seed, file.deployment.clone()),
+        deployment: Settings::new(file.seed, deployment),
         config: checker.configs(defaults, &file.config, &file.member).map_err(diagnostic)?,
         log: delays(&log),
         upkeep,
@@ -132,21 +155,13 @@ pub(super) fn parse_with(
     };
     // serde also takes an array for a table, which has no variables.
     let mut of_steps = extracted.steps.into_iter();
+    let mut faults = Vec::new();
     for step in file.step {
         let (variables, downtime) = of_steps.next().unwrap_or_default();
         let location = step.span();
         let line = line(location.start);
         let (at, action, named) = checker.step(step.into_inner(), location).map_err(diagnostic)?;
-        if let Instruction::Fault(fault) = &action
-            && !fault.is_possible_on(&scenario.log_name)
-        {
-            let fault = fault.kind().name();
-            let log = &scenario.log_name;
-            let message = format!(
-                "`{fault}` cannot happen with the log \"{log}\"; leave it out, or use another log"
-            );
-            return Err(diagnostic(self::diagnostic(named, message)));
-        }
+        faults.extend(action.fault().map(|fault| (fault.clone(), named.clone())));
         if action.is_host_command() && !scenario.carries_out_commands() {
             let message = "`host` needs host = \"driver\" and store = \"redb\" or \"journal\": no other parts carry \
                            out its commands";
@@ -157,7 +172,11 @@ pub(super) fn parse_with(
     }
     scenario.steps.sort_by_key(|step| step.at);
     scenario.take_settings_from_steps();
-    scenario.herds = checker.herds(file.herd, &scenario.steps).map_err(diagnostic)?;
+    if omitted.log {
+        scenario = scenario.fill_log(environment).map_err(|message| invalid(log_line, message))?;
+    }
+    check_faults(faults, &scenario.log_name).map_err(diagnostic)?;
+    scenario.herds = checker.herds(file.herd, &scenario).map_err(diagnostic)?;
     let mut of_expects = extracted.expects.into_iter();
     for expect in &file.expect {
         let line = line(expect.span().start);
@@ -168,7 +187,22 @@ pub(super) fn parse_with(
     if found < 7 {
         scenario.drop_ignored_ttls();
     }
-    Ok(Parsed { script: scenario, ranges, ending_line })
+    if omitted.any {
+        let filled = scenario.fill_times(&omitted, environment, choose);
+        filled.map_err(|message| invalid(line(file.duration.span().start), message))?;
+    }
+    Ok(Parsed { script: scenario, ranges, omitted, ending_line })
+}
+
+/// Refuses the first fault that is impossible on this log. Each comes with its location.
+fn check_faults(faults: Vec<(Fault, Range<usize>)>, log: &PartName) -> Result<(), Diagnostic> {
+    let Some((fault, location)) = faults.into_iter().find(|(it, _)| !it.is_possible_on(log)) else {
+        return Ok(());
+    };
+    let fault = fault.kind().name();
+    let message =
+        format!("`{fault}` cannot happen with the log \"{log}\"; leave it out, or use another log");
+    Err(diagnostic(location, message))
 }
 
 /// Checks that the cluster has an initial member, that some member stays, and that none rejoins.
@@ -458,7 +492,8 @@ pub const DELAYS: Delays = Delays {
 };
 /// The maximum cluster size.
 pub(crate) const MOST_MEMBERS: u8 = 7;
-const LONGEST: Duration = Duration::from_secs(30 * 86_400);
+/// The maximum duration. A fault of this length lasts for good.
+pub(crate) const LONGEST: Duration = Duration::from_secs(30 * 86_400);
 const MAX_LEASES: u32 = 1_000_000;
 
 /// A member's initial clock reading. Each member has a different epoch.

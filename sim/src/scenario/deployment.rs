@@ -34,7 +34,7 @@ pub(crate) struct Settings {
     pub(crate) knobs: knobs::Values,
 }
 
-/// The settings in a file. The seed decides those that are absent.
+/// The settings in a file. Before schema 9, the seed decides those that are absent.
 #[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Keys {
@@ -66,6 +66,18 @@ impl TryFrom<u32> for ElectionTicks {
             3..=100 => Ok(Self(ticks)),
             _ => Err(format!("election_ticks is {ticks}; use 3 to 100")),
         }
+    }
+}
+
+impl Keys {
+    /// Sets the keys that the seed would decide to the values of `lessor-server`.
+    pub(super) fn or_production(mut self) -> Self {
+        self.custom_storage.get_or_insert(false);
+        self.defers_commits.get_or_insert(true);
+        self.registers_addresses.get_or_insert(true);
+        self.max_log_bytes.get_or_insert(32 << 20);
+        self.keep.get_or_insert(10_000);
+        self
     }
 }
 

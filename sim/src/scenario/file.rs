@@ -227,6 +227,7 @@ pub(super) struct Herd {
     pub(super) client: Option<Spanned<Client>>,
     pub(super) pings: Option<Spanned<bool>>,
     pub(super) writes: Option<Spanned<bool>>,
+    pub(super) endpoints: Option<Spanned<u32>>,
 }
 
 /// A foreign client that a herd imitates.
@@ -240,6 +241,8 @@ pub(super) enum Client {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Expect {
+    /// Schema 9 has replaced it by now, so only an older file has it here.
+    pub(super) within: Option<Spanned<Span>>,
     pub(super) at: Option<Spanned<Span>>,
     pub(super) member: Option<Spanned<i64>>,
     pub(super) lease: Option<Spanned<i64>>,

@@ -15,6 +15,7 @@ mod capability;
 mod check;
 pub(crate) mod client_fault;
 mod condition;
+mod defaults;
 pub(crate) mod deployment;
 mod error;
 mod expect;
@@ -24,6 +25,8 @@ mod herd;
 mod injection;
 mod narration;
 mod notation;
+mod notes;
+mod omitted;
 pub(crate) mod operation;
 mod part;
 pub(crate) mod ranges;
@@ -40,8 +43,9 @@ mod write;
 
 pub(crate) use self::capability::{Need, RAFT_ELECTION_TIMEOUT};
 pub use self::check::DELAYS;
-pub(crate) use self::check::MOST_MEMBERS;
+pub(crate) use self::check::{LONGEST, MOST_MEMBERS};
 pub(crate) use self::condition::{Condition, ExpectId, LockHolders, ScriptExpect};
+pub(crate) use self::defaults::Environment;
 pub use self::error::ScenarioError;
 pub(crate) use self::fault::unknown_member;
 pub use self::fault::{Crash, CrashWhen, Fault, FaultKind, Then};
@@ -271,5 +275,8 @@ impl AnswerKind {
     }
 }
 
-/// The version of the format that this simulator writes. It reads all earlier ones too.
+/// The version of the format in which a [`Scenario`] and a generated scenario are written. A [`Script`] also reads and
+/// writes version 9, which has other defaults.
 pub const SCHEMA: u64 = 8;
+/// The latest version that this simulator reads. It reads all earlier ones too.
+const LATEST_SCHEMA: u64 = 9;

@@ -1,13 +1,8 @@
 //! A scenario's settings and operations, as sentences for its trace.
 
-use std::collections::BTreeSet;
-
-use lessor::{Request, Ttl};
-
 use super::operation::{Activity, Disruption, Operation, Procedure, Rebuild, Workload};
-use super::recipe::DEFAULT_TTL;
 use super::trigger::{RoleFilter, TriggerSpec};
-use super::{Fault, Instruction, Need, PartName, Script, Span, write};
+use super::{Need, PartName, Policy, Script, Span, write};
 
 impl Script {
     /// Returns the first line of the trace. Only the run shows whether a custom host uses the log and the store.
@@ -54,9 +49,18 @@ impl Script {
     pub(crate) fn describe_clients(&self) -> Option<String> {
         let herds = self.herds.iter().filter_map(|herd| {
             let may_be_plain = herd.keep_alive && self.host != PartName::DRIVER;
-            let otherwise =
-                if may_be_plain { ", or plain renews if the host has none" } else { "" };
-            Some(format!("{} is {}{otherwise}", herd.name.escape_debug(), herd.describe_client()?))
+            let is_redirected =
+                matches!(herd.policy, Policy::Etcd { .. }) && !self.forwards && self.members > 1;
+            let detail = if may_be_plain {
+                ", or plain renews if the host has none"
+            } else if is_redirected {
+                ", always at the leader, since no member forwards"
+            } else if herd.has_one_endpoint {
+                ", with one endpoint"
+            } else {
+                ""
+            };
+            Some(format!("{} is {}{detail}", herd.name.escape_debug(), herd.describe_client()?))
         });
         let recipes = self.has_recipes().then(|| "recipes use lessor's own client".to_owned());
         herds.chain(recipes).reduce(|all, next| format!("{all}; {next}"))
@@ -69,67 +73,6 @@ impl Script {
             [("retry_interval", it.retry_interval), ("checkpoint_interval", it.checkpoint_interval)]
         });
         intervals.filter(|(_, interval)| interval.is_zero()).map(|(key, _)| key)
-    }
-
-    pub(crate) fn describe_raised_intervals(&self) -> BTreeSet<String> {
-        self.zero_intervals().map(|key| format!("a `{key}` of 0s is raised to 1ms")).collect()
-    }
-
-    /// Names the faults of clients' traffic that miss a herd's renews.
-    pub(crate) fn describe_spared_herds(&self) -> BTreeSet<String> {
-        let mut notes = BTreeSet::new();
-        for action in self.steps.iter().map(|step| &step.action) {
-            let drops = matches!(
-                action.fault(),
-                Some(Fault::LoseRequests { .. } | Fault::LoseAnswers { .. })
-            );
-            let hits_sockets = matches!(
-                action.operation().map(|it| &it.what),
-                Some(Activity::Fault(
-                    Disruption::Refuse {} | Disruption::Reset {} | Disruption::Throttle { .. }
-                ))
-            );
-            for herd in self.herds.iter().filter(|it| {
-                hits_sockets || drops && it.keep_alive && self.host == PartName::DRIVER
-            }) {
-                let name = herd.name.escape_debug();
-                notes.extend(herd.describe_client().map(|client| {
-                    format!("`{}` does not hit the renews of {name} on their way to a member, since it is {client}", action.name())
-                }));
-            }
-        }
-        notes
-    }
-
-    /// Says so if a member's `min_ttl` can raise a TTL of the scenario.
-    pub(crate) fn describe_raised_ttl(&self) -> Option<String> {
-        let Self { config, upkeep, .. } = self.highest();
-        let min_ttl = config.slowest().min_ttl;
-        let mut ttls = Vec::from_iter(self.herds.iter().map(|herd| herd.ttl));
-        let mut clients = BTreeSet::new();
-        for action in self.steps.iter().map(|step| &step.action) {
-            if let Instruction::Request {
-                request: Request::Grant { ttl, .. } | Request::GrantOnce { ttl, .. },
-                ..
-            } = action
-            {
-                ttls.push(*ttl);
-            } else if let Some(recipe) = action.recipe() {
-                let default = clients.insert(recipe.client()).then_some(DEFAULT_TTL);
-                ttls.extend(recipe.ttl.map(|ttl| ttl.0).or(default).map(Ttl::from));
-            }
-        }
-        let least = ttls.into_iter().min().filter(|it| *it < min_ttl)?;
-        let timeout =
-            upkeep.election_timeout.filter(|_| upkeep.default_config().min_ttl == min_ttl);
-        let origin = timeout.map_or("of [config]".to_owned(), |it| {
-            format!("for an election timeout of {}, as in etcd", Span(it))
-        });
-        Some(format!(
-            "a TTL of {} is raised to {}, the `min_ttl` {origin}",
-            Span(least.as_duration()),
-            Span(min_ttl.as_duration())
-        ))
     }
 
     /// Returns the lines that follow the [summary](Self::summary), one for each trigger.

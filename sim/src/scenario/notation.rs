@@ -6,16 +6,21 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::LazyLock;
+use std::time::Duration;
 
 use lessor::MemberId;
 use toml::Spanned;
 use toml::de::{DeArray, DeTable, DeValue};
 
 use super::check::{Diagnostic, MOST_MEMBERS, diagnostic};
+use super::omitted::{CheckTime, Omitted};
 use super::variables::{MAX_PLACEHOLDERS, Selector, Variables, placeholder, placeholder_position};
 use super::{PartName, Script, ScriptStep, Span, span};
 
 pub(super) type Value<'i> = Spanned<DeValue<'i>>;
+
+/// A parsed number borrows its text.
+pub(super) const NUMBERS: [&str; MOST_MEMBERS as usize] = ["1", "2", "3", "4", "5", "6", "7"];
 
 /// What was taken out of a document, in the order of its tables.
 #[derive(Default)]
@@ -47,8 +52,7 @@ pub(super) fn extract(document: &mut DeTable<'_>) -> Result<Extracted, Diagnosti
 }
 
 /// Replaces each step with `member = "all"` by one for each member, unless a step gives a member that name.
-fn repeat_for_all(document: &mut DeTable<'_>) {
-    const NUMBERS: [&str; MOST_MEMBERS as usize] = ["1", "2", "3", "4", "5", "6", "7"];
+pub(super) fn repeat_for_all(document: &mut DeTable<'_>) {
     let is_all = |value: &Value<'_>| value.get_ref().as_str() == Some("all");
     if tables(document, "step").flat_map(|step| fields(step, &["as"])).any(|it| is_all(it)) {
         return;
@@ -223,9 +227,14 @@ pub(super) fn check_names(scenario: &Script, ending_line: usize) -> Result<(), (
         Ok(())
     };
     let latest = scenario.highest().steps_by_position();
+    // A time that the defaults derive follows the earlier steps on every seed.
+    let none = Omitted::default();
+    let omitted = scenario.ranges.as_ref().map_or(&none, |it| &it.omitted);
+    let earliest = |is_derived, at| if is_derived { Duration::MAX } else { at };
     let mut given = BTreeMap::new();
     for step in &scenario.steps {
-        check_use(&given, step.line, step.at, &step.variables)?;
+        let at = earliest(omitted.of_step(step.position).is_some_and(|it| it.at), step.at);
+        check_use(&given, step.line, at, &step.variables)?;
         for name in &step.variables.names {
             if let Some(ScriptStep { line, .. }) = given.insert(name, latest[&step.position]) {
                 return Err((
@@ -236,9 +245,12 @@ pub(super) fn check_names(scenario: &Script, ending_line: usize) -> Result<(), (
         }
     }
     for expect in &scenario.expects {
-        check_use(&given, expect.line, expect.at, &expect.variables)?;
+        let at = earliest(omitted.check_time(expect.position) != CheckTime::Stated, expect.at);
+        check_use(&given, expect.line, at, &expect.variables)?;
     }
-    scenario.ending.iter().try_for_each(|it| check_use(&given, ending_line, it.at, &scenario.core))
+    scenario.ending.iter().try_for_each(|it| {
+        check_use(&given, ending_line, earliest(omitted.ending_at, it.at), &scenario.core)
+    })
 }
 
 /// Puts a step's variables and downtime into the text of its action.
@@ -284,28 +296,28 @@ fn visit_members<E>(
 }
 
 /// The values of these keys, in the keys' order, with arrays flattened.
-fn fields<'t, 'i>(table: &'t mut DeTable<'i>, keys: &[&str]) -> Vec<&'t mut Value<'i>> {
+pub(super) fn fields<'t, 'i>(table: &'t mut DeTable<'i>, keys: &[&str]) -> Vec<&'t mut Value<'i>> {
     let found = table
         .iter_mut()
         .filter_map(|(key, value)| Some((keys.iter().position(|it| it == key.get_ref())?, value)));
     BTreeMap::from_iter(found).into_values().flat_map(elements).collect()
 }
 
-fn actions<'t, 'i>(
+pub(super) fn actions<'t, 'i>(
     step: &'t mut DeTable<'i>,
 ) -> impl Iterator<Item = (&'t str, &'t mut DeTable<'i>)> {
     step.iter_mut().filter_map(|(name, value)| Some((&**name.get_ref(), as_table(value)?)))
 }
 
 /// The table or the tables under a key.
-fn tables<'t, 'i>(
+pub(super) fn tables<'t, 'i>(
     parent: &'t mut DeTable<'i>,
     key: &str,
 ) -> impl Iterator<Item = &'t mut DeTable<'i>> {
     fields(parent, &[key]).into_iter().filter_map(as_table)
 }
 
-fn as_table<'t, 'i>(value: &'t mut Value<'i>) -> Option<&'t mut DeTable<'i>> {
+pub(super) fn as_table<'t, 'i>(value: &'t mut Value<'i>) -> Option<&'t mut DeTable<'i>> {
     if let DeValue::Table(table) = value.get_mut() { Some(table) } else { None }
 }
 

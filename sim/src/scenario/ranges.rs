@@ -10,9 +10,10 @@ use toml::de::{DeTable, DeValue};
 
 use super::check::{self, Diagnostic, diagnostic};
 use super::notation::{Value, elements};
-use super::{Script, ScriptExpect, ScriptStep, Signed, Span, span, write};
+use super::omitted::{CheckTime, Omitted};
+use super::{Environment, Script, ScriptExpect, ScriptStep, Signed, Span, span, write};
 
-/// The ranges of a file. Equality ignores its layout.
+/// The ranges of a file, and the keys that it leaves to the defaults. Equality ignores its layout.
 #[derive(Debug)]
 pub(crate) struct Ranges {
     pub(super) text: String,
@@ -20,6 +21,8 @@ pub(crate) struct Ranges {
     pub(super) all: Vec<Range>,
     /// The scenario with the upper end of each range.
     pub(super) highest: Script,
+    pub(super) omitted: Omitted,
+    pub(super) environment: Environment,
 }
 
 #[derive(Debug)]
@@ -47,21 +50,15 @@ impl Script {
 
     /// What a seed draws from each range.
     pub(crate) fn draws(&self, seed: u64) -> impl Iterator<Item = Duration> {
-        let mut random = ChaCha8Rng::seed_from_u64(seed);
-        random.set_stream(8);
-        self.ranges().iter().map(move |Range { least, most, .. }| {
-            let millis = u128::from(random.next_u64()) % ((*most - *least).as_millis() + 1);
-            *least + Duration::from_millis(millis.try_into().expect("it is a remainder of a u64"))
-        })
+        self.ranges().iter().map(drawer(seed))
     }
 
     /// The scenario with the values that its seed draws. Both give the same run. Call it before changing anything
     /// but the name, the seed or the log, because the rest comes from the text.
     pub(crate) fn drawn(&self) -> Self {
         let Some(ranges) = &self.ranges else { return self.clone() };
-        let mut draws = self.draws(self.seed);
-        let mut draw = |_: &Range| draws.next().expect("the text has the same ranges");
-        let parsed = check::parse_with(Path::new(""), &ranges.text, &mut draw);
+        let draw = &mut drawer(self.seed);
+        let parsed = check::parse_with(Path::new(""), &ranges.text, &ranges.environment, draw);
         let parsed = parsed.expect("the extreme draws were valid").script;
         let mut drawn = parsed.moved_to(&self.log_name).expect("the extreme draws could move");
         // Steps that draw the same time keep the order of their lower ends, in which their names were checked.
@@ -76,9 +73,19 @@ impl Script {
         move |step| join(&step.action_in_words(), &highest[&step.position].action_in_words())
     }
 
-    /// Writes an expectation's fields with their ranges.
+    /// Writes an expectation's fields with their ranges, and without a time that its file leaves out.
     pub(crate) fn write_expectation(&self, expect: &ScriptExpect) -> String {
-        join(&expect.in_words(), &self.highest().expects[expect.position].in_words())
+        let time = self.ranges.as_ref().map(|it| it.omitted.check_time(expect.position));
+        let write = |script: &Self| {
+            let expect = &script.expects[expect.position];
+            let within = match time {
+                None | Some(CheckTime::Stated) => return expect.in_words(),
+                Some(CheckTime::Within(_)) => script.steps.last().map(|last| expect.at - last.at),
+                Some(CheckTime::AtTheEnd | CheckTime::Throughout) => None,
+            };
+            write::short_expectation(expect, within).inline()
+        };
+        join(&write(self), &write(self.highest()))
     }
 }
 
@@ -103,6 +110,16 @@ impl Ranges {
 impl PartialEq for Ranges {
     fn eq(&self, other: &Self) -> bool {
         self.highest.with_seed(0) == other.highest.with_seed(0)
+    }
+}
+
+/// Returns a function that draws a seed's value from one range after another.
+fn drawer(seed: u64) -> impl FnMut(&Range) -> Duration {
+    let mut random = ChaCha8Rng::seed_from_u64(seed);
+    random.set_stream(8);
+    move |Range { least, most, .. }| {
+        let millis = u128::from(random.next_u64()) % ((*most - *least).as_millis() + 1);
+        *least + Duration::from_millis(millis.try_into().expect("it is a remainder of a u64"))
     }
 }
 

@@ -13,9 +13,9 @@ use super::ranges::Ranges;
 use super::recipe::Recipe;
 use super::variables::{Variables, placeholder_position};
 use super::{
-    AnswerKind, Clocks, Configs, DELAYS, Delays, Disks, Ending, ExpectId, Fault, FaultKind,
-    Injection, NetworkSettings, PartName, ScenarioError, ScriptExpect, ScriptHerd, Span, Upkeep,
-    check, error, read, write,
+    AnswerKind, Clocks, Configs, DELAYS, Delays, Disks, Ending, Environment, ExpectId, Fault,
+    FaultKind, Injection, NetworkSettings, PartName, ScenarioError, ScriptExpect, ScriptHerd, Span,
+    Upkeep, check, error, read, write,
 };
 
 /// Any scenario that a file can hold. Unlike a [`Scenario`](super::Scenario), it has no public fields, and so can also
@@ -25,9 +25,9 @@ use super::{
 /// use lessor_sim::{host::Testbed, record::report::Verdict, scenario::Script};
 ///
 /// let text = r#"
-///     schema = 8
-///     duration = "9s"
-///     step = [{ at = "1s..2s", crash = { member = "leader", for = "1s" } }]
+///     schema = 9
+///     step = [{ crash = { member = "leader", for = "1s..5s" } }]
+///     expect = [{ within = "5s", primary = "any" }]
 /// "#;
 /// let script = Script::from_toml("crash.toml", text)?.with_seed(7);
 /// assert_eq!(Testbed::new().replay_script(&script).verdict(), Verdict::Clean);
@@ -35,6 +35,8 @@ use super::{
 /// ```
 #[derive(Clone, PartialEq, Debug)]
 pub struct Script {
+    /// The schema in which it is written: 9 if its file has that, and otherwise 8.
+    pub(crate) schema: u64,
     // `Scenario` documents the fields that both have.
     pub(crate) name: String,
     pub(crate) story: String,
@@ -64,7 +66,7 @@ pub struct Script {
     pub(crate) steps: Vec<ScriptStep>,
     pub(crate) herds: Vec<ScriptHerd>,
     pub(crate) expects: Vec<ScriptExpect>,
-    /// With ranges, the other fields hold their lower ends.
+    /// With ranges or drawn defaults, the other fields hold their lower ends.
     pub(crate) ranges: Option<Arc<Ranges>>,
 }
 
@@ -143,7 +145,7 @@ impl Script {
     ///
     /// The first error in the text.
     pub fn from_toml(label: impl AsRef<Path>, text: &str) -> Result<Self, ScenarioError> {
-        check::parse(label.as_ref(), text)
+        check::parse(label.as_ref(), text, &Environment::default())
     }
 
     /// Whether the scenario's TOML parses to the same scenario, apart from name, story and settings that have no
@@ -276,7 +278,8 @@ impl Script {
         Self { seed, ..self.clone() }
     }
 
-    /// Serialises the scenario as TOML, omitting default settings. One with ranges keeps the keys of its file.
+    /// Serialises the scenario as TOML, omitting default settings. One with ranges, or with the defaults of schema 9,
+    /// keeps the keys of its file.
     #[must_use]
     pub fn to_toml(&self) -> String {
         self.ranges.as_ref().map_or_else(|| write::to_toml(self), |ranges| ranges.to_toml(self))
@@ -286,6 +289,22 @@ impl Script {
 impl ScriptStep {
     pub(crate) fn new(at: Duration, line: usize, action: Instruction) -> Self {
         Self { position: None, at, line, action, variables: Variables::default(), downtime: None }
+    }
+
+    /// How long the step lasts, if it says so.
+    pub(crate) fn length(&self) -> Option<Duration> {
+        let own = match &self.action {
+            Instruction::Request { .. } => None,
+            Instruction::Fault(Fault::Pause { span, .. }) => Some(*span),
+            Instruction::Fault(fault) => fault.span(),
+            Instruction::Operation(Operation {
+                what: Activity::Fault(Disruption::Client(fault)),
+                ..
+            }) => Some(fault.lasts),
+            Instruction::Operation(operation) => operation.span,
+            Instruction::Inject(injection) => injection.span,
+        };
+        self.downtime.or(own).map(|span| span.0)
     }
 
     /// Identifies the step's `answer`, if it has one.

@@ -84,7 +84,7 @@ impl Default for Disks {
     }
 }
 
-/// The network between members, and between members and clients.
+/// The network between members. It does not apply to the clients' links.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct NetworkSettings {
     /// The minimum latency of a message, in addition to the log's delays.

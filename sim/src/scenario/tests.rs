@@ -607,3 +607,21 @@ const EXPECTS: [&str; 13] = [
     "from = \"0s\"\nto = \"9s\"\nevery = \"1s\"\nexpired_at_least = 1",
     "from = \"0s\"\nto = \"9s\"\nevery = \"1s\"\nexpired_at_least = 1\nexpired_at_most = 2",
 ];
+
+/// A file with ranges is written back verbatim, so only a draw tests the writer.
+#[test]
+fn drawn_fixtures_round_trip() {
+    for text in [
+        include_str!("../../tests/fixtures/scenario-6.toml"),
+        include_str!("../../tests/fixtures/scenario-7.toml"),
+        include_str!("../../tests/fixtures/scenario-8.toml"),
+        include_str!("../../tests/fixtures/scenario-9.toml"),
+        "schema = 9\nmembers = 1\ntimes_from = 'start'\nlog.name = 'modelled'\nherd = [{ leases = 2, ttl = '9s', over = '0s' }]",
+        "schema = 7\nduration = '1s'\nforwards = false\nconfig.retry_interval = '0s'\nherd = [{ leases = 1, ttl = '9s', client = 'etcd' }]",
+    ] {
+        for seed in 0..5 {
+            let drawn = Script::from_toml("x", text).unwrap().with_seed(seed).drawn();
+            assert!(drawn.ranges.is_none() && drawn.round_trips(), "{}", drawn.to_toml());
+        }
+    }
+}

@@ -1,4 +1,4 @@
-//! Serializes a scenario to TOML, omitting default values.
+//! Serializes a scenario to TOML, omitting default values. In schema 9 it states all that the defaults would derive.
 
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write as _};
@@ -15,8 +15,7 @@ use super::check::{DELAYS, default_offset};
 use super::span::{Span, SpanOrOff};
 use super::{
     AnswerKind, Clocks, Condition, Disks, Ending, Instruction, LockHolders, MemberClock,
-    NetworkSettings, Origin, PartName, Policy, SCHEMA, Script, ScriptExpect, ScriptHerd,
-    ScriptStep,
+    NetworkSettings, Origin, PartName, Policy, Script, ScriptExpect, ScriptHerd, ScriptStep,
 };
 
 /// The comment at the top of the file.
@@ -39,9 +38,15 @@ pub(super) fn deployment(scenario: &Script) -> toml::Table {
 pub(super) fn to_toml(scenario: &Script) -> String {
     let mut text = story(scenario);
     let is_current = scenario.zero_intervals().next().is_none();
+    let states_all = scenario.schema >= 9;
+    let has_etcd_client = scenario.herds.iter().any(|it| matches!(it.policy, Policy::Etcd { .. }));
+    let times_from = match scenario.times_from {
+        Origin::Start => states_all.then_some("start"),
+        Origin::FirstPrimary => Some("first-primary"),
+    };
     let head = Fields::default()
         // Schema 7 is the last that allows an interval of 0.
-        .field("schema", if is_current { SCHEMA } else { 7 })
+        .field("schema", if is_current { scenario.schema } else { 7 })
         .field_unless("seed", scenario.seed, &0)
         .field_unless("may_miss", scenario.may_miss, &false)
         .field_unless("twins", scenario.twins, &false)
@@ -49,14 +54,11 @@ pub(super) fn to_toml(scenario: &Script) -> String {
         .field_unless(
             "forwards",
             scenario.forwards,
-            &(is_current && scenario.host == PartName::DRIVER),
+            &((is_current || has_etcd_client) && scenario.host == PartName::DRIVER),
         )
-        .field_unless("members", scenario.members, &1)
+        .maybe("members", Some(scenario.members).filter(|it| states_all || *it != 1))
         .span("duration", scenario.duration)
-        .maybe(
-            "times_from",
-            (scenario.times_from == Origin::FirstPrimary).then(|| quoted("first-primary")),
-        )
+        .maybe("times_from", times_from.map(quoted))
         .maybe("store", part(&scenario.store, &PartName::REDB))
         .maybe("host", part(&scenario.host, &PartName::DRIVER));
     text.push_str(&head.lines());
@@ -67,7 +69,7 @@ pub(super) fn to_toml(scenario: &Script) -> String {
             Fields(deployment.iter().map(|(key, value)| format!("{key} = {value}")).collect()),
         ),
         ("[config]", config(&scenario.config.all, &scenario.upkeep.default_config())),
-        ("[log]", log(scenario)),
+        ("[log]", log(scenario, states_all)),
         ("[disk]", disks(scenario.disks)),
         ("[network]", network(scenario.network)),
         ("[clocks]", clocks(&scenario.clocks)),
@@ -92,7 +94,7 @@ pub(super) fn to_toml(scenario: &Script) -> String {
         table(&mut text, "[[step]]", &self::step(step));
     }
     for herd in &scenario.herds {
-        table(&mut text, "[[herd]]", &self::herd(herd));
+        table(&mut text, "[[herd]]", &self::herd(herd, states_all));
     }
     for expect in &scenario.expects {
         table(&mut text, "[[expect]]", &expectation(expect));
@@ -186,10 +188,13 @@ fn ending(ending: &Ending, variables: &Variables) -> Fields {
     Fields::default().span("at", ending.at).maybe("core", core)
 }
 
-fn log(scenario: &Script) -> Fields {
-    let Script { log, upkeep, .. } = scenario;
+fn log(scenario: &Script, states_all: bool) -> Fields {
+    let Script { log, log_name, upkeep, .. } = scenario;
     Fields::default()
-        .maybe("name", part(&scenario.log_name, &PartName::MODELLED))
+        .maybe(
+            "name",
+            (states_all || *log_name != PartName::MODELLED).then(|| quoted(log_name.as_str())),
+        )
         .field_unless("required", scenario.is_log_required, &false)
         .span_unless("commit_delay", log.commit, DELAYS.commit)
         .span_unless("apply_delay", log.apply, DELAYS.apply)
@@ -285,20 +290,21 @@ fn fault(fault: &impl Serialize) -> String {
     field.expect("a fault is a table of one field").trim().to_owned()
 }
 
-fn herd(herd: &ScriptHerd) -> Fields {
+fn herd(herd: &ScriptHerd, states_all: bool) -> Fields {
     let fields = Fields::default()
         .field("name", quoted(&herd.name))
         .field("leases", herd.leases)
         .field("first_lease", herd.first_lease)
         .span("ttl", herd.ttl.as_duration())
         .span("start", herd.start)
-        .span_unless("over", herd.over, Duration::ZERO)
+        .maybe("over", Some(herd.over).filter(|it| states_all || !it.is_zero()).map(span))
         .maybe("renew_every", herd.renew_every.map(self::span))
         .maybe("until", herd.until.map(self::span))
         .field_unless("items", herd.items, &1)
         .maybe("timeout", herd.patience.map(self::span))
         .field_unless("keep_alive", herd.keep_alive, &false)
-        .maybe("drift_ppm", herd.drift_ppm);
+        .maybe("drift_ppm", herd.drift_ppm)
+        .maybe("endpoints", herd.has_one_endpoint.then_some(1));
     match herd.policy {
         Policy::Plain => fields,
         Policy::Writes => fields.field("writes", true),
@@ -309,12 +315,20 @@ fn herd(herd: &ScriptHerd) -> Fields {
 }
 
 pub(super) fn expectation(expect: &ScriptExpect) -> Fields {
-    let member = expect.member.map(|it| member(it, &expect.variables));
-    let is_of_primary = matches!(expect.condition, Condition::Primary | Condition::OtherPrimary);
     let times = match expect.to {
         None => Fields::default().span("at", expect.at),
         Some(to) => Fields::default().span("from", expect.at).span("to", to),
     };
+    condition(times, expect)
+}
+
+pub(super) fn short_expectation(expect: &ScriptExpect, within: Option<Duration>) -> Fields {
+    condition(Fields::default().maybe("within", within.map(span)), expect)
+}
+
+fn condition(times: Fields, expect: &ScriptExpect) -> Fields {
+    let member = expect.member.map(|it| member(it, &expect.variables));
+    let is_of_primary = matches!(expect.condition, Condition::Primary | Condition::OtherPrimary);
     let fields = times.maybe("member", member.as_ref().filter(|_| !is_of_primary));
     match &expect.condition {
         Condition::Present(id, present) => fields.field("lease", id).field("present", present),

@@ -34,7 +34,8 @@ impl Question {
         }
         results.summarise();
         let example = &|it: &Answer| it.missed.first().map(|seed| format!("seed {seed}"));
-        let lines = Summary { file: &results, seeds: results.tally, example }.text(true);
+        let assumed = self.file.describe_defaults();
+        let lines = Summary { file: &results, seeds: results.tally, assumed, example }.text(true);
         let seeds = count(results.tally, "seed", "seeds");
         let text = format!("{} on {}, {seeds}\n{lines}", results.file, results.log);
         print!("{text}");

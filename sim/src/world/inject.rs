@@ -13,7 +13,7 @@ use crate::env::raft::Raft;
 use crate::judge::health::Part;
 use crate::judge::{Doing, Exchange, Kind, OverBy, Situation};
 use crate::model::text;
-use crate::scenario::{Crash, CrashWhen, Fault, FaultKind, PartName, Signed, Span, Then};
+use crate::scenario::{Crash, CrashWhen, Fault, FaultKind, LONGEST, PartName, Signed, Span, Then};
 
 /// When a fault has an effect.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -386,7 +386,12 @@ impl World {
     }
 
     fn pause(&mut self, fault: &Fault, member: MemberId, span: Duration) -> HasEffect {
-        self.emit_fault(Some(member), fault, &format!("is paused for {}", text::span(span)));
+        let length = if span < LONGEST {
+            text::span(span).to_string()
+        } else {
+            "the rest of the run".to_owned()
+        };
+        self.emit_fault(Some(member), fault, &format!("is paused for {length}"));
         self.machines.process_mut(member).pause();
         self.with_modelled_log(|raft, now| raft.pause(now, member, true));
         self.agenda.push_action(HostAction::Pause(member));

@@ -25,7 +25,11 @@ impl World {
         again: bool,
     ) {
         let any_member = matches!(caller, Caller::Step(_)) && !is_local(&request);
-        let in_turn = if any_member { self.round_robin(self.calls.last_id()) } else { None };
+        let in_turn = if any_member {
+            self.round_robin(self.calls.last_id(), &|it| self.machines.is_up(it))
+        } else {
+            None
+        };
         let target = to.or(in_turn).or(self.leader_or_any());
         let call = self.calls.next_id();
         let origin = self.origin(caller);
@@ -65,7 +69,8 @@ impl World {
 
     /// Sends a step's request again.
     pub(super) fn retry_step(&mut self, step: usize) {
-        let to = self.resolve(self.steps.target(step), self.calls.last_id());
+        let to = self
+            .resolve(self.steps.target(step), self.calls.last_id(), &|it| self.machines.is_up(it));
         self.send_request(Caller::Step(step), to, self.steps.request(step), true);
     }
 
@@ -89,7 +94,14 @@ impl World {
         {
             turn = self.herds.next_turn(herd.first_lease, turn);
         }
-        let member = self.resolve(whom, turn);
+        let takes_calls = |member| self.takes_calls_of(number, member);
+        let member = match self.endpoint_of(number) {
+            Some(member) => takes_calls(member).then_some(member),
+            None => self.resolve(whom, turn, &takes_calls),
+        };
+        if let Some(silent) = member.filter(|it| self.is_silent_to(number, *it)) {
+            return self.await_silent(number, silent, &request);
+        }
         if member.is_some() {
             return self.send_request(Caller::Herd(number), member, request, false);
         }
@@ -162,9 +174,15 @@ impl World {
                         self.herd_clock(number).read(start).saturating_add(ttl.as_duration());
                     self.herd_client_relies(number, Some(until));
                 }
+                let is_silent = !served && self.is_silent_to(number, member);
                 let client = self.herds.client_mut(number);
                 let elsewhere = answer.is_ok() && matches!(client.whom(), Whom::After(_));
-                (elsewhere, Some(client.answered(self.run.now(), sent, Some((member, answer)))))
+                let next = if is_silent {
+                    client.gave_up(sent + client.patience(), member)
+                } else {
+                    client.answered(self.run.now(), sent, Some((member, answer)))
+                };
+                (elsewhere, Some(next))
             }
             Caller::Expect(_)
             | Caller::Client(..)
@@ -271,21 +289,22 @@ impl World {
         }
     }
 
-    /// Picks the member for a request. A client notices at once that a member is down.
-    fn resolve(&self, whom: Whom, turn: u64) -> Option<MemberId> {
-        let up = |member: &MemberId| self.machines.is_up(*member);
+    /// Picks the member for a request, among those that seem to be `up`.
+    fn resolve(&self, whom: Whom, turn: u64, up: &dyn Fn(MemberId) -> bool) -> Option<MemberId> {
         match whom {
-            Whom::Leader => self.round_robin(turn).or(self.leader_or_any()).filter(up),
-            Whom::Member(member) => Some(member).filter(up).or(self.machines.next_up(member)),
-            Whom::After(member) => self.machines.next_up(member),
+            Whom::Leader => {
+                self.round_robin(turn, up).or(self.leader_or_any()).filter(|it| up(*it))
+            }
+            Whom::Member(member) if up(member) => Some(member),
+            Whom::Member(member) | Whom::After(member) => self.machines.next_where(member, up),
         }
     }
 
     /// Picks each member in turn, if the members forward requests to the leader.
-    fn round_robin(&self, turn: u64) -> Option<MemberId> {
+    fn round_robin(&self, turn: u64, up: &dyn Fn(MemberId) -> bool) -> Option<MemberId> {
         let members = u64::from(self.scenario.members);
         let last = MemberId(turn % members + 1);
-        self.scenario.forwards.then(|| self.machines.next_up(last)).flatten()
+        self.scenario.forwards.then(|| self.machines.next_where(last, up)).flatten()
     }
 
     /// The leader, or any running member if the hosts use no log.

@@ -106,7 +106,10 @@ impl World {
                 "`times_from` had no effect: no primary was seen within {}{hint}",
                 text::span(waited)
             );
-            self.faults.outcomes.report_other(line);
+            // In schema 9 this is the default, also for a host that shows no roles. Its election is due by now.
+            if self.shows_roles() || self.scenario.schema < 9 {
+                self.faults.outcomes.report_other(line);
+            }
         }
         self.note_role(format!("the scenario's times count from {}", text::moment(waited)));
         self.observers.fulfilment_mut().origin = waited;

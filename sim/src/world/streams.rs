@@ -1,4 +1,4 @@
-//! Runs the herds that imitate etcd's client, and shows them the members as TCP would.
+//! Shows the members to the herds' clients as TCP would, and runs those that imitate etcd's client.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,6 +15,7 @@ impl World {
         let now = self.now();
         let servers = Servers {
             count: self.scenario.members,
+            endpoint: self.endpoint_of(number),
             forward: self.scenario.forwards && self.parts().has_handle,
             election_timeout: self.scenario.election_timeout(),
         };
@@ -35,7 +36,54 @@ impl World {
                 (None, "gave up")
             }
         };
-        self.observers.recorder_mut().record_stream(now, member, &renew, label);
+        self.note_connection(number, member, &renew, label);
+    }
+
+    /// The only member that a client knows, if its herd has one endpoint each.
+    pub(super) fn endpoint_of(&self, number: usize) -> Option<MemberId> {
+        let lease = self.herds.client(number).lease();
+        self.scenario.herd_of(lease).filter(|herd| herd.has_one_endpoint)?;
+        let founders = Vec::from_iter(self.scenario.founders());
+        let turn =
+            lease.get().cast_unsigned().wrapping_add(self.scenario.seed) % founders.len() as u64;
+        founders.get(usize::try_from(turn).ok()?).copied()
+    }
+
+    /// Whether a loop's call gets no response from this member's machine. Before schema 9, it fails at once.
+    pub(super) fn is_silent_to(&self, number: usize, member: MemberId) -> bool {
+        self.scenario.schema >= 9
+            && self.herds.client(number).is_loop()
+            && self.power_is_off(member)
+    }
+
+    /// Whether a herd's client would wait for this member, rather than see at once that it cannot connect.
+    pub(super) fn takes_calls_of(&self, number: usize, member: MemberId) -> bool {
+        let is_known = self.scenario.schema < 9 || self.has_joined(member);
+        is_known && (self.machines.is_up(member) || self.is_silent_to(number, member))
+    }
+
+    /// Lets a loop wait for a machine without power, until its call times out.
+    pub(super) fn await_silent(&mut self, number: usize, member: MemberId, request: &Request) {
+        let client = self.herds.client_mut(number);
+        let next = client.gave_up(self.run.now() + client.patience(), member);
+        self.note_connection(number, Some(member), request, "unacknowledged");
+        self.plan_herd_client(number, next.at);
+    }
+
+    fn note_connection(
+        &mut self,
+        number: usize,
+        member: Option<MemberId>,
+        request: &Request,
+        label: &str,
+    ) {
+        let lease = self.herds.client(number).lease();
+        let name = self.client_of(lease).unwrap_or_default();
+        self.observers.note_connection(self.now(), (&name, lease), member, request, label);
+    }
+
+    fn has_joined(&self, member: MemberId) -> bool {
+        self.deployment.voters().contains(&member) || self.deployment.is_leaving(member)
     }
 
     /// Closes the connections of a process that has exited. A machine without power sends nothing.
@@ -59,7 +107,7 @@ impl World {
         {
             return Reach::Silent;
         }
-        if !self.machines.is_up(member) {
+        if !self.machines.is_up(member) || !self.has_joined(member) {
             return Reach::Refusing;
         }
         if self.machines.process(member).is_paused() {

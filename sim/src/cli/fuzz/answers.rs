@@ -7,16 +7,28 @@ use super::page::escaped;
 use crate::campaign::answers::{Answer, Samples, extremes};
 use crate::campaign::files::FileTally;
 use crate::campaign::summary::{Summary, seconds};
+use crate::scenario::Script;
 
 /// Saves one seed that misses each expectation.
 pub(super) fn text(file: &FileTally, failures: &Failures<'_>, all: bool) -> String {
-    Summary { file, seeds: file.tally.seeds.len(), example: &|it| example(file, failures, it) }
-        .text(all)
+    let assumed = failures.file.and_then(Script::describe_defaults);
+    Summary {
+        file,
+        seeds: file.tally.seeds.len(),
+        assumed,
+        example: &|it| example(file, failures, it),
+    }
+    .text(all)
 }
 
 pub(super) fn html(title: &str, file: &FileTally, failures: &Failures<'_>) -> String {
-    let summary =
-        Summary { file, seeds: file.tally.seeds.len(), example: &|it| example(file, failures, it) };
+    let assumed = failures.file.and_then(Script::describe_defaults);
+    let summary = Summary {
+        file,
+        seeds: file.tally.seeds.len(),
+        assumed,
+        example: &|it| example(file, failures, it),
+    };
     let mut page = format!("<h2>{}</h2>\n", escaped(title));
     for answer in &file.expectations {
         let class = if answer.missed.is_empty() && answer.met > 0 { "met" } else { "missed" };

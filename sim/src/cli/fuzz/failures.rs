@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use crate::campaign::EXPECTATION;
 use crate::campaign::seeds::{Outcome, Tally, scenario_of};
 use crate::cli::Tool;
 use crate::cli::output::{Heading, count, next_steps, print_error, to_paste};
@@ -40,7 +41,8 @@ impl<'a> Failures<'a> {
     /// Saves the first few failures of each kind, and returns a message for the very first.
     pub(super) fn add(&self, outcome: &Outcome, scenario: &Script) -> Option<String> {
         let Outcome { seed, fingerprint, .. } = outcome;
-        if fingerprint.is_empty() {
+        // A missed expectation is one sample of the answer, which the summary gives.
+        if fingerprint.is_empty() || fingerprint == EXPECTATION {
             return None;
         }
         let mut state = self.state();
@@ -54,7 +56,7 @@ impl<'a> Failures<'a> {
         (number == 1).then(|| {
             format!(
                 "{}: {}seed {seed}: {}\n  reproduce with: {} replay {}\n  saved in: {}\n  timeline: {}",
-                Heading::new(verdict_of(outcome), [fingerprint]).word,
+                Heading::new(self.tool, verdict_of(outcome), [fingerprint]).word,
                 self.file.map(|file| format!("{}, ", file.name)).unwrap_or_default(),
                 outcome.findings.first().unwrap_or(fingerprint),
                 self.tool.called.command,
@@ -67,8 +69,8 @@ impl<'a> Failures<'a> {
 
     /// Saves the failures that a summary or a page refers to.
     pub(super) fn save_shortest(&self, tally: &Tally) {
-        for outcomes in tally.failures().into_values() {
-            outcomes.into_iter().take(KEPT).for_each(|outcome| self.save(outcome));
+        for (fingerprint, outcomes) in tally.failures() {
+            outcomes.into_iter().take(kept(fingerprint)).for_each(|outcome| self.save(outcome));
         }
     }
 
@@ -125,13 +127,23 @@ impl<'a> Failures<'a> {
             let scenario = &self.scenario(first.seed);
             let explained =
                 tool.testbed.run(scenario, Job::Explain(&tool.testbed.run(scenario, Job::Plain)));
-            text.push_str(&Evidence::of(&explained).to_text("  | "));
+            let is_brief = fingerprint == EXPECTATION && !tool.verbose;
+            let evidence = Evidence::of(&explained);
+            text.push_str(&if is_brief { evidence.excerpt() } else { evidence }.to_text("  | "));
             let command = &tool.called.command;
             let name = self.argument(first);
             let saved = self.saved_file(first);
             let _ =
                 writeln!(text, "  # timeline: {}", self.directory(first).join(TIMELINE).display());
             text.push_str(&to_paste("reproduce it", &format!("{command} replay {name}")));
+            if is_brief {
+                let _ = writeln!(
+                    text,
+                    "{}",
+                    to_paste("shrink it", &format!("{command} shrink {name}"))
+                );
+                continue;
+            }
             if tool.verbose && self.is_generated(first) {
                 let again = format!("{command} replay {saved}");
                 text.push_str(&to_paste("the same, if the generator has changed", &again));
@@ -166,6 +178,11 @@ impl<'a> Failures<'a> {
     }
 }
 
+/// How many of the shortest failures with this fingerprint are saved.
+pub(super) fn kept(fingerprint: &str) -> usize {
+    if fingerprint == EXPECTATION { 1 } else { KEPT }
+}
+
 fn verdict_of(outcome: &Outcome) -> Verdict {
     Verdict::of_word(&outcome.verdict).unwrap_or(Verdict::Testbed)
 }
@@ -185,7 +202,7 @@ pub(crate) fn keep(path: &Path, scenario: &Script, report: &Report, explained: &
 }
 
 /// The number of seeds saved per fingerprint.
-pub(crate) const KEPT: usize = 4;
+const KEPT: usize = 4;
 pub(super) const FAILURES: &str = "target/sim/failures";
 /// The file name of a saved failure's scenario.
 pub(crate) const SCENARIO: &str = "scenario.toml";

@@ -7,6 +7,7 @@ use std::sync::{Mutex, PoisonError};
 
 use super::summary::{basis_line, details, heading, totals};
 use super::{Failures, FuzzArgs, NO_SEED, answers, describe, page, search};
+use crate::campaign::EXPECTATION;
 use crate::campaign::files::{FileCampaign, FileTally, SCHEMA, Skipped};
 use crate::campaign::seeds::{Ended, Plan};
 use crate::cli::Tool;
@@ -15,7 +16,7 @@ use crate::cli::interrupt::Interrupt;
 use crate::cli::output::{INTERRUPTED, NOTHING_RAN, Target, count, print, print_error};
 use crate::cli::progress::Progress;
 use crate::record::report::Report;
-use crate::scenario::{Origin, PartName, Script};
+use crate::scenario::{PartName, Script};
 
 /// Runs the campaign, and returns the exit code.
 pub(super) fn run(
@@ -74,7 +75,9 @@ fn prepare(tool: &Tool, paths: &[PathBuf]) -> Result<(FileCampaign, Vec<Script>)
                 .push(Skipped { file, reason: format!("needs the log {own}: {why}") }),
             Ok(mut script) => {
                 if script.log_name != *own && *own == PartName::MODELLED && !script.may_miss {
-                    note_assumptions(&file, &script);
+                    for note in script.notes_on_move(&file) {
+                        print_error(&format!("note: {note}"));
+                    }
                 }
                 while !names.insert(script.name.clone()) {
                     script.name = format!("{}-{}", script.name, names.len() + 1);
@@ -85,26 +88,6 @@ fn prepare(tool: &Tool, paths: &[PathBuf]) -> Result<(FileCampaign, Vec<Script>)
         }
     }
     Ok((campaign, scripts))
-}
-
-/// Warns if a file may rely on the modelled log, on which member 1 leads from the start.
-fn note_assumptions(file: &str, script: &Script) {
-    let log = &script.log_name;
-    if script.times_from == Origin::Start && *log != PartName::LOCAL {
-        print_error(&format!(
-            "note: {file}: on {log} the first election takes time; to wait for it, add times_from = \"first-primary\""
-        ));
-    }
-    // A step for all members, which is one for each, does not depend on their roles.
-    let groups = script.steps.chunk_by(|one, next| (one.at, one.line) == (next.at, next.line));
-    let steps = groups.filter(|group| group.len() < script.members.into()).flatten();
-    let mut steps = steps.filter(|step| step.variables.members.is_empty());
-    if let Some(step) = steps.find(|step| !step.action.clone().members_mut().is_empty()) {
-        print_error(&format!(
-            "note: {file}:{}: on {log} any member may lead; if the role matters, write \"leader\" or \"follower\"",
-            step.line
-        ));
-    }
 }
 
 /// Saves the failures, writes the JSON and prints the summary. Returns the exit code.
@@ -131,7 +114,7 @@ pub(crate) fn show(
             continue;
         }
         described += &failures.describe(&file.tally);
-        let _ = writeln!(text, "{}: {}", heading(file.verdict(), &file.tally), title(file));
+        let _ = writeln!(text, "{}: {}", heading(tool, file.verdict(), &file.tally), title(file));
         text += &answers::text(file, failures, tool.verbose || campaign.files.len() == 1);
     }
     let prints = json.leaves_stdout() && !total.seeds.is_empty();
@@ -142,12 +125,14 @@ pub(crate) fn show(
             0 => String::new(),
             skipped => format!(" ({skipped} more skipped)"),
         };
-        let verdict = heading(campaign.verdict(), &total);
-        print(&format!(
-            "{described}{text}{}{verdict}: {files}{skipped}, {}\n",
-            basis_line(tool, &total),
-            totals(&total)
-        ));
+        let verdict = heading(tool, campaign.verdict(), &total);
+        let verdict = format!("{verdict}: {files}{skipped}, {}\n", totals(&total));
+        if campaign.files.len() == 1 && total.failures().into_keys().eq([EXPECTATION]) {
+            // The engine has kept its properties, so the answer to the file's question comes last.
+            print(&format!("{described}{verdict}{text}"));
+        } else {
+            print(&format!("{described}{text}{}{verdict}", basis_line(tool, &total)));
+        }
     }
     code
 }
@@ -155,7 +140,7 @@ pub(crate) fn show(
 fn render(tool: &Tool, campaign: &FileCampaign, failures: &[Failures<'_>], path: &Path) -> String {
     let mut sections = String::new();
     for (file, failures) in campaign.files.iter().zip(failures) {
-        let title = format!("{}: {}", heading(file.verdict(), &file.tally).word, title(file));
+        let title = format!("{}: {}", heading(tool, file.verdict(), &file.tally).word, title(file));
         sections += &answers::html(&title, file, failures);
         sections += &page::failures(failures, &file.tally, path);
     }
@@ -169,7 +154,7 @@ fn render(tool: &Tool, campaign: &FileCampaign, failures: &[Failures<'_>], path:
         sections,
         "<details><summary>Coverage of the engine</summary>\n{statistics}</details>"
     );
-    page::render(campaign.verdict(), &total, &sections)
+    page::render(tool, campaign.verdict(), &total, &sections)
 }
 
 fn skipped(campaign: &FileCampaign) -> String {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::{self, Display, Write as _};
 use std::path::{Component, Path, PathBuf};
 
-use super::failures::{Failures, KEPT, TIMELINE};
+use super::failures::{Failures, TIMELINE, kept};
 use super::summary::{heading, totals};
 use crate::campaign::seeds::{Outcome, Tally};
 use crate::cli::Tool;
@@ -15,9 +15,9 @@ use crate::scenario::FaultKind;
 use strum::VariantArray as _;
 
 /// Renders the page around the HTML of its `sections`.
-pub(super) fn render(verdict: Verdict, tally: &Tally, sections: &str) -> String {
+pub(super) fn render(tool: &Tool, verdict: Verdict, tally: &Tally, sections: &str) -> String {
     let class = if verdict == Verdict::Clean { "good" } else { "bad" };
-    let verdict = heading(verdict, tally).word;
+    let verdict = heading(tool, verdict, tally).word;
     format!(
         "<!doctype html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n\
          <title>campaign: {verdict}</title>\n<meta name=\"viewport\" content=\"width=device-width\">\n\
@@ -71,7 +71,7 @@ pub(super) fn failures(saved: &Failures<'_>, tally: &Tally, path: &Path) -> Stri
     for (fingerprint, outcomes) in failures {
         let first = outcomes[0];
         let link = |(number, outcome): (usize, &&Outcome)| {
-            if number >= KEPT {
+            if number >= kept(fingerprint) {
                 return outcome.seed.to_string();
             }
             let picture =
@@ -253,7 +253,7 @@ mod tests {
     fn page_lists_failures_offline() {
         let page_of = |tool: &Tool, path: &str| {
             let sections = failures(&Failures::new(tool, None), &tally(), Path::new(path));
-            render(Verdict::Safety, &tally(), &(sections + &statistics(tool, &tally())))
+            render(tool, Verdict::Safety, &tally(), &(sections + &statistics(tool, &tally())))
         };
         let tool = Tool::of(crate::host::Testbed::new().called("cargo sim"));
         let page = page_of(&tool, "reports/today/page.html");

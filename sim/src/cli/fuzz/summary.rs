@@ -21,7 +21,7 @@ pub(super) fn summary(failures: &Failures<'_>, tally: &Tally) -> String {
     for what in tally.vacuous() {
         let _ = writeln!(text, "{}: {what}", painted(Verdict::Vacuous));
     }
-    text + &basis_line(failures.tool, tally) + &verdict_line(tally)
+    text + &basis_line(failures.tool, tally) + &verdict_line(failures.tool, tally)
 }
 
 /// What `--verbose` adds.
@@ -34,8 +34,8 @@ pub(super) fn details(tool: &Tool, tally: &Tally) -> String {
     text
 }
 
-pub(super) fn heading(verdict: Verdict, tally: &Tally) -> Heading {
-    Heading::new(verdict, tally.failures().into_keys())
+pub(super) fn heading(tool: &Tool, verdict: Verdict, tally: &Tally) -> Heading {
+    Heading::new(tool, verdict, tally.failures().into_keys())
 }
 
 /// Describes a failure of the smoke test.
@@ -134,8 +134,8 @@ fn describe_reach(tally: &Tally) -> String {
 }
 
 /// The campaign's verdict in one line.
-fn verdict_line(tally: &Tally) -> String {
-    format!("{}: {}\n", heading(tally.verdict(), tally), totals(tally))
+fn verdict_line(tool: &Tool, tally: &Tally) -> String {
+    format!("{}: {}\n", heading(tool, tally.verdict(), tally), totals(tally))
 }
 
 /// The counts that follow the verdict.
@@ -196,10 +196,29 @@ mod tests {
         Tally { seeds, ..Tally::default() }
     }
 
+    fn line(tally: &Tally) -> String {
+        let tool = Tool::of(crate::host::Testbed::new());
+        anstream::adapter::strip_str(&verdict_line(&tool, tally)).to_string()
+    }
+
+    /// A missed expectation has the verdict `Safety`, whatever else its run violates.
+    #[test]
+    fn only_a_safety_property_is_headed_safety() {
+        for (other, heading) in
+            [("expectation", "expectation failed:"), ("L7", "liveness:"), ("S2", "safety:")]
+        {
+            let seeds = vec![
+                outcome(0, Verdict::Safety, "expectation"),
+                outcome(1, Verdict::Safety, other),
+            ];
+            assert!(line(&tally(seeds)).starts_with(heading), "{other}");
+        }
+    }
+
     #[test]
     fn verdict_counts_failures() {
         let clean = |seeds| (0..seeds).map(|seed| outcome(seed, Verdict::Clean, "")).collect();
-        let words = |seeds| anstream::adapter::strip_str(&verdict_line(&tally(seeds))).to_string();
+        let words = |seeds| line(&tally(seeds));
         assert!(words(clean(1)).starts_with("clean: 1 seed: 1 clean, 0 failed; "));
         assert!(words(clean(3)).starts_with("clean: 3 seeds: 3 clean, 0 failed; "));
         assert!(words(clean(4)).starts_with("clean: 4 seeds: 4 clean, 0 failed (p < 0.7500); "));
@@ -214,7 +233,7 @@ mod tests {
         let seeds = vec![outcome(0, Verdict::Clean, "")];
         let tally = Tally { machine: Some("no room".to_owned()), ..tally(seeds) };
         assert_eq!(tally.verdict(), Verdict::Safety);
-        let words = anstream::adapter::strip_str(&verdict_line(&tally)).to_string();
+        let words = line(&tally);
         assert!(words.starts_with("safety: 1 seed: 1 clean"), "{words}");
         assert!(words.contains("no room"));
     }

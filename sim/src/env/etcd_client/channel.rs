@@ -1,6 +1,7 @@
 //! A gRPC channel with the policy `round_robin`: a TCP connection to each member, as grpc-go keeps it on Linux.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use lessor::MemberId;
@@ -16,7 +17,7 @@ const FIRST_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_BACKOFF: Duration = Duration::from_secs(120);
 /// Linux's first retransmission timeouts, for a SYN and for data on a local network. They double each time.
 const SYN_RTO: Duration = Duration::from_secs(1);
-const DATA_RTO: Duration = Duration::from_millis(200);
+const DATA_RTO: Duration = Duration::from_millis(210);
 const MAX_RTO: Duration = Duration::from_secs(120);
 /// Linux's timers of a few seconds fire up to this much late.
 const TIMER_SLACK_MS: u32 = 256;
@@ -67,16 +68,25 @@ impl Segment {
         Self { first, next: first }
     }
 
-    fn back_off(&mut self, rto: Duration, timeout: Duration) {
-        self.next += (self.next - self.first + rto).min(MAX_RTO);
+    fn back_off_syn(&mut self) {
+        self.wait(self.next - self.first + SYN_RTO, CONNECT_TIMEOUT);
+    }
+
+    /// A loss probe precedes the first timeout, so data goes out again after 0.2, 0.4, 0.8, … 6.7 and 13.4 s.
+    fn back_off_data(&mut self, timeout: Duration) {
+        self.wait((self.next - self.first).max(DATA_RTO), timeout);
+    }
+
+    fn wait(&mut self, rto: Duration, timeout: Duration) {
+        self.next += rto.min(MAX_RTO);
         self.next = self.next.min(self.first.saturating_add(timeout));
     }
 }
 
 impl Channel {
-    pub(super) fn new(now: Duration, members: u8, pings: bool) -> Self {
-        let dialing = |member: u8| (MemberId(member.into()), Connection::dial(now));
-        Self { connections: (1..=members).map(dialing).collect(), turn: None, pings }
+    pub(super) fn new(now: Duration, members: RangeInclusive<u64>, pings: bool) -> Self {
+        let dialing = |member| (MemberId(member), Connection::dial(now));
+        Self { connections: members.map(dialing).collect(), turn: None, pings }
     }
 
     pub(super) fn is_ready(&self, member: MemberId) -> bool {
@@ -130,7 +140,7 @@ impl Channel {
                 }
                 // The handshake of HTTP/2 completes as soon as the process resumes.
                 Reach::Frozen { .. } if is_in_time => syn.next = now + DATA_RTO,
-                Reach::Silent if is_in_time => syn.back_off(SYN_RTO, CONNECT_TIMEOUT),
+                Reach::Silent if is_in_time => syn.back_off_syn(),
                 Reach::Serving { .. } | Reach::Frozen { .. } | Reach::Silent | Reach::Refusing => {
                     let permille = if *backoff == FIRST_BACKOFF {
                         1_000
@@ -218,7 +228,7 @@ impl Connection {
         }
         match reach {
             Reach::Silent => {
-                unacknowledged.get_or_insert(Segment::at(now)).back_off(DATA_RTO, *timeout);
+                unacknowledged.get_or_insert(Segment::at(now)).back_off_data(*timeout);
             }
             Reach::Frozen { process } if process == *peer => *unacknowledged = None,
             Reach::Serving { process, .. } if process == *peer => {

@@ -42,6 +42,8 @@ pub(crate) struct EtcdClient {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Servers {
     pub(crate) count: u8,
+    /// The only member that the client knows, unless it knows all.
+    pub(crate) endpoint: Option<MemberId>,
     pub(crate) forward: bool,
     pub(crate) election_timeout: Duration,
 }
@@ -77,14 +79,17 @@ impl Servers {
 }
 
 impl EtcdClient {
-    pub(crate) fn new(now: Duration, pings: bool, servers: Servers) -> Self {
+    pub(crate) fn new(now: Duration, pings: bool, servers: Servers, random: &mut dyn Rng) -> Self {
+        let endpoints = servers.endpoint.map_or(1..=servers.count.into(), |it| it.0..=it.0);
+        // The timers of the two loops drift apart, so in an old session a check may come at any time between renews.
+        let phase = DEADLINE_TICK * (random.next_u32() % 1_000) / 1_000;
         Self {
-            channel: Channel::new(now, servers.count, pings),
+            channel: Channel::new(now, endpoints, pings),
             stream: None,
             tick_at: now,
             renew_at: now,
             deadline: now + FIRST_TIMEOUT,
-            check_at: now + DEADLINE_TICK,
+            check_at: now + phase,
             redirect: None,
             servers,
         }

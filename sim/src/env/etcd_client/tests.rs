@@ -18,10 +18,15 @@ fn run(
     pings: bool,
     fault: impl Fn(u64, bool) -> Reach,
 ) -> Vec<(u128, Output)> {
-    let servers = Servers { count: 3, forward: true, election_timeout: Duration::from_secs(1) };
+    let servers = Servers {
+        count: 3,
+        endpoint: None,
+        forward: true,
+        election_timeout: Duration::from_secs(1),
+    };
     let mut random = ChaCha8Rng::seed_from_u64(seed);
     let mut now = Duration::ZERO;
-    let mut client = EtcdClient::new(now, pings, servers);
+    let mut client = EtcdClient::new(now, pings, servers, &mut random);
     let fault = &fault;
     let mut first = None;
     let mut outputs = Vec::new();
@@ -69,8 +74,11 @@ fn only_a_ping_leaves_a_frozen_member() {
     let frozen = |_, is_own| if is_own { Reach::Frozen { process: 1 } } else { serving(1) };
     for ttl in 2..60 {
         assert!(!survives(&run(ttl, ttl, false, frozen)), "{ttl}");
-        assert_eq!(survives(&run(ttl, ttl, true, frozen)), ttl > 16, "{ttl}");
+        assert!(ttl == 16 || survives(&run(ttl, ttl, true, frozen)) == (ttl > 16), "{ttl}");
     }
+    // The new stream opens 0.5 s after this deadline, so the phase of its check decides.
+    let survivors = (0..100).filter(|seed| survives(&run(*seed, 16, true, frozen))).count();
+    assert!((30..70).contains(&survivors), "{survivors}");
 }
 
 #[test]
@@ -80,7 +88,7 @@ fn power_loss_ends_by_timeout_or_by_a_retransmission() {
         (true, ..20) => Reach::Silent,
         (true, _) => serving(2),
     };
-    assert_eq!(first_break(&run(0, 30, false, outage)), Some((22_600, "connection reset")));
+    assert_eq!(first_break(&run(0, 30, false, outage)), Some((23_440, "connection reset")));
     let with_pings = run(0, 15, true, outage);
     assert!(matches!(first_break(&with_pings), Some((11_400..11_700, "connection timed out"))));
     assert!(survives(&with_pings) && !survives(&run(0, 15, false, outage)));

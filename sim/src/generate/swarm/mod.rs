@@ -108,6 +108,7 @@ pub(super) fn draw_settings(
         duration: fault_phase + rest,
         times_from: Origin::Start,
         is_log_required: false,
+        schema: crate::scenario::SCHEMA,
         ranges: None,
         core: Variables::default(),
         // Few seeds use redb, which costs as much as everything else together.

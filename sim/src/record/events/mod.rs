@@ -503,7 +503,7 @@ impl EventLog {
     }
 
     /// Whether the events of these leases get a line each.
-    fn shows(&self, leases: &BTreeSet<LeaseId>) -> bool {
+    pub(crate) fn shows(&self, leases: &BTreeSet<LeaseId>) -> bool {
         let of_herd = |id: &LeaseId| self.herds.iter().any(|herd| herd.has(*id));
         let shows = |id: &LeaseId| self.detail.leases.contains(id) || !of_herd(id);
         self.detail.all || leases.is_empty() || leases.iter().any(shows)

@@ -3,7 +3,7 @@
 //! The checker names the [subjects](Subject) of a failure, and each line has a [tag](super::tag::Tag). [`causes`] picks
 //! the lines that must be shown, [`fold`] merges the repeats among the others, and [`quota`] picks from those.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::time::Duration;
 
@@ -164,6 +164,27 @@ impl<'a> Evidence<'a> {
             causes,
             notes: notes.into_iter().map(note).collect(),
         }
+    }
+
+    /// Keeps the last few lines of the faults, and of what the clients saw.
+    pub(crate) fn excerpt(mut self) -> Self {
+        let mut room = BTreeMap::from([
+            (Topic::Fault, 2),
+            (Topic::Leadership, 1),
+            (Topic::Expiry, 1),
+            (Topic::Call, 1),
+            (Topic::Renew, 2),
+            (Topic::Acquire, 2),
+            (Topic::Error, 3),
+        ]);
+        self.rows.reverse();
+        self.rows.retain(|(_, note)| {
+            let left = room.entry(note.tag.topic).or_default();
+            *left -= 1;
+            *left >= 0
+        });
+        self.rows.reverse();
+        self
     }
 
     pub(crate) fn lines(&self) -> impl DoubleEndedIterator<Item = &'a Line> {

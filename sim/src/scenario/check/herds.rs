@@ -8,7 +8,7 @@ use toml::Spanned;
 
 use super::surroundings::rate;
 use super::{Checker, Diagnostic, MAX_LEASES, diagnostic, grantable, lease, positive};
-use crate::scenario::{Herd, Instruction, Policy, ScriptHerd, ScriptStep, Span, file};
+use crate::scenario::{Herd, Instruction, Policy, Script, ScriptHerd, ScriptStep, Span, file};
 
 /// A default `first_lease` is a multiple of this.
 const ALIGNMENT: i64 = 1_000;
@@ -17,9 +17,9 @@ impl Checker {
     pub(super) fn herds(
         &self,
         herds: Vec<Spanned<file::Herd>>,
-        steps: &[ScriptStep],
+        scenario: &Script,
     ) -> Result<Vec<ScriptHerd>, Diagnostic> {
-        let mut stated = stated_ids(&herds, steps).into_iter().peekable();
+        let mut stated = stated_ids(&herds, &scenario.steps).into_iter().peekable();
         let mut next = ALIGNMENT;
         let mut allocate = |leases: u32| {
             let after = |last: i64| (last / ALIGNMENT + 1) * ALIGNMENT;
@@ -43,8 +43,9 @@ impl Checker {
                 .take()
                 .unwrap_or_else(|| Spanned::new(location, allocate(*herd.leases.get_ref())));
             let policy = policy(&herd)?;
+            let has_one_endpoint = has_one_endpoint(&herd, scenario)?;
             let base = self.herd(herd, name, &first_lease, &mut taken)?;
-            checked.push(ScriptHerd { base, policy });
+            checked.push(ScriptHerd { base, policy, has_one_endpoint });
         }
         Ok(checked)
     }
@@ -146,6 +147,22 @@ fn policy(herd: &file::Herd) -> Result<Policy, Diagnostic> {
             Err(diagnostic(writes.span(), message))
         }
     }
+}
+
+fn has_one_endpoint(herd: &file::Herd, scenario: &Script) -> Result<bool, Diagnostic> {
+    let Some(endpoints) = &herd.endpoints else { return Ok(false) };
+    let message = if scenario.schema < 9 {
+        "`endpoints` needs schema = 9"
+    } else if *endpoints.get_ref() != 1 {
+        "`endpoints` can only be 1; leave it out for clients that know all members"
+    } else if herd.client.is_none() && herd.renew_every.is_none() {
+        "`endpoints` needs client = \"etcd\" or `renew_every`"
+    } else if !scenario.forwards && scenario.members > 1 {
+        "a client with one endpoint needs its member to forward; add forwards = true"
+    } else {
+        return Ok(true);
+    };
+    Err(diagnostic(endpoints.span(), message))
 }
 
 /// The first and last ID of each range of leases that the file grants by number, in order.

@@ -27,7 +27,7 @@ use crate::judge::obligation::{
 };
 use crate::judge::{Property, PropertyDef};
 use crate::model::text;
-use crate::scenario::PartName;
+use crate::scenario::{Need, PartName};
 
 impl World {
     /// Whether an audit follows the run's duration. A user's application gets none, because its invariants do not allow
@@ -46,7 +46,8 @@ impl World {
         self.update_health();
         let members = self.healthy_quorum();
         // Without an ending, the modelled log need not hold an election, so a missing primary is no violation.
-        let is_led = self.primary().is_some() || self.scenario.ending.is_some();
+        let is_led =
+            self.can_elect() && (self.primary().is_some() || self.scenario.ending.is_some());
         let since = self.health.healthy_since(&members).filter(|_| is_led && !members.is_empty());
         let healthy = since.map(|since| Healthy { since, bound: self.recovery_bound() });
         let Some(healthy) = healthy.filter(|it| it.is_overdue(self.now(), Duration::ZERO)) else {
@@ -71,10 +72,18 @@ impl World {
         if !timeout.is_some_and(|timeout| self.health.bounds().allows_requests(timeout)) {
             return self.end_unchecked("network and disks are too slow for the request timeout");
         }
+        if !self.can_elect() {
+            return self.end_unchecked("network and disks are too slow for the election timeout");
+        }
         self.note_audit(format!("begins at members {}", text::list(&members, "none")));
         self.run.begin_audit(self.recovery_bound());
         self.audit_recipes();
         self.agenda.plan(self.now(), Due::Audit);
+    }
+
+    /// Whether the log can be expected to elect a leader and keep it. Only Raft's election timeout is known to matter.
+    fn can_elect(&self) -> bool {
+        !self.scenario.offers(&[Need::Raft, Need::Peers]) || self.health.bounds().allows_elections()
     }
 
     /// Starts the probes. Returns false if they have already run.

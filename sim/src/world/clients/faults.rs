@@ -9,6 +9,7 @@ use crate::generate::Survey;
 use crate::judge::RecipeEvent;
 use crate::judge::Topic;
 use crate::model::text::name_of_request;
+use crate::scenario::LONGEST;
 use crate::scenario::client_fault::{ClientAction, ClientFault, ClientWindow, Exposure};
 use crate::world::parts::agenda::ClientDue;
 use crate::world::{ClientTask, Endpoint, World};
@@ -195,11 +196,13 @@ impl World {
 }
 
 fn describe(fault: &ClientFault, lasts: Duration) -> String {
+    let is_endless = lasts >= LONGEST && fault.action.exposure() != Some(Exposure::WallClock);
+    let lasts = if is_endless { "the rest of the run".to_owned() } else { format!("{lasts:.1?}") };
     let what = match fault.action {
         ClientAction::Pause => "paused for",
         ClientAction::Kill => "killed, down for",
         ClientAction::CutOff => match fault.from {
-            Some(member) => return format!("cut off from member {member} for {lasts:.1?}"),
+            Some(member) => return format!("cut off from member {member} for {lasts}"),
             None => "cut off for",
         },
         ClientAction::Delay => "next message delayed for",
@@ -216,5 +219,5 @@ fn describe(fault: &ClientFault, lasts: Duration) -> String {
         ClientAction::ClockForward => "wall clock steps forward by",
         ClientAction::ClockBack => "wall clock steps back by",
     };
-    format!("{what} {lasts:.1?}")
+    format!("{what} {lasts}")
 }

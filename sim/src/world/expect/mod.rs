@@ -53,6 +53,9 @@ impl World {
             return;
         }
         self.watch_quorum();
+        if let Some(guarantees) = &self.expectations.guarantees {
+            self.observers.note_lapse(self.run.now(), || Some(guarantees.first_lapse()?.lease));
+        }
         for number in 0..self.expectations.all().len() {
             if self.expectations[number].is_watched() {
                 self.watch(number);
@@ -67,7 +70,8 @@ impl World {
             None => self.mismatch(condition, member),
             Some(Selector::Role(..)) => self.mismatch(condition, None),
             Some(Selector::Name(name)) => match self.roles.named(name) {
-                None => Some(Actual::Absent),
+                // Until a step gives the name, the condition is neither true nor false.
+                None => return,
                 named => self.mismatch(condition, named),
             },
         };
@@ -206,6 +210,9 @@ impl World {
             Condition::Lock(lock, _) => vec![Subject::item(lock), Subject::Topic(Topic::Expiry)],
             Condition::Primary | Condition::OtherPrimary => vec![Subject::Topic(Topic::Role)],
             Condition::Lapsed(_) => {
+                if actual == Actual::Amount(Ordering::Greater) {
+                    self.observers.blame_lapse();
+                }
                 lease = self.guarantees().first_lapse().map(|lapse| lapse.lease);
                 vec![Subject::Topic(Topic::Role)]
             }

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use lessor::{Instant, LeaseId, MemberId};
@@ -147,8 +148,8 @@ impl World {
         let left = until.map(|until| clock.until(now, until));
         let key = (Renewer::Client(client), lease);
         // A failed renew reports the same deadline again, and stays due.
-        let failed = guarantees.due.get(&key).copied().filter(|(known, _)| Some(*known) == until);
-        let due = failed.or(until.zip(left.map(|left| now + left / 3)));
+        let failed = guarantees.due.get(&key).cloned().filter(|(known, _)| Some(*known) == until);
+        let due = failed.or(until.zip(left.map(|left| now..now + left / 3)));
         guarantees.set(key.0, lease, left.map(|left| now + left));
         guarantees.due.extend(due.map(|due| (key, due)));
     }
@@ -173,17 +174,32 @@ impl World {
 
     /// Whether a client that has not lapsed is failing to renew. A renew that is merely in flight does not count.
     pub(super) fn has_overdue_renew(&self) -> bool {
+        self.renews().iter().any(|renew| renew.end + self.client_timeout() / 2 < self.now())
+    }
+
+    /// Whether a fault still lasts, and a client that has not lapsed has not renewed since it began.
+    pub(super) fn has_untested_client(&self) -> bool {
+        self.lasting_fault_began()
+            .is_some_and(|began| self.renews().iter().any(|it| it.start < began))
+    }
+
+    /// For each lease of a client that has not lapsed, the time from its last successful renew until the next is due.
+    fn renews(&self) -> Vec<Range<Duration>> {
         let guarantees = self.guarantees();
-        let is_overdue = |due: Duration| due + self.client_timeout() / 2 < self.now();
-        guarantees.clients().filter(|(.., has_lapsed)| !has_lapsed).any(|(client, ..)| match client
-        {
-            Renewer::Herd(number) => {
-                self.herds.renew_due(self.now(), number).is_some_and(is_overdue)
+        let min_ttl = self.scenario.config.slowest().min_ttl.as_duration();
+        let mut renews = Vec::new();
+        for (client, lease, _) in guarantees.clients().filter(|(.., has_lapsed)| !has_lapsed) {
+            if let Renewer::Herd(number) = client {
+                let interval =
+                    self.scenario.herd_of(lease).map(|herd| herd.renew_interval(min_ttl));
+                let due = self.herds.renew_due(self.now(), number).zip(interval);
+                renews.extend(due.map(|(due, interval)| due.saturating_sub(interval)..due));
+            } else {
+                let own = guarantees.due.iter().filter(|((of, _), _)| *of == client);
+                renews.extend(own.map(|(_, (_, renew))| renew.clone()));
             }
-            Renewer::Client(_) => {
-                guarantees.due.iter().any(|((of, _), (_, due))| *of == client && is_overdue(*due))
-            }
-        })
+        }
+        renews
     }
 
     /// Records until when a herd's client relies on its lease. It has no deadline while its guard or its stream keeps one.

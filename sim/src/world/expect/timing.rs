@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::record::fulfilment::{Fulfilment, Timing};
-use crate::scenario::{Condition, ExpectId};
+use crate::scenario::{Condition, ExpectId, ScriptStep};
 use crate::world::World;
 use crate::world::parts::expectations::Tracked;
 
@@ -13,14 +13,31 @@ const AT_ONCE: Duration = Duration::from_micros(500);
 
 impl World {
     pub(in crate::world) fn timings(&self, fulfilment: &Fulfilment) -> BTreeMap<ExpectId, Timing> {
-        let faults = self.faults.outcomes.iter().filter_map(|outcome| {
-            let step = self.scenario.steps.get(outcome.step)?;
-            let counts = step.action.is_harmful() && fulfilment.had_effect(step);
-            counts.then_some((outcome.began, step.position?))
-        });
-        let faults = Vec::from_iter(faults);
+        let faults = self.begun_faults().filter(|(_, step)| fulfilment.had_effect(step));
+        let faults =
+            Vec::from_iter(faults.filter_map(|(began, step)| Some((began, step.position?))));
         let timed = self.expectations.all().iter().filter(|it| it.is_timed);
         timed.map(|it| (it.expect.id(), self.timing(it, &faults))).collect()
+    }
+
+    /// The harmful steps so far, each with the time at which it began.
+    fn begun_faults(&self) -> impl Iterator<Item = (Duration, &ScriptStep)> {
+        let steps = self
+            .faults
+            .outcomes
+            .iter()
+            .filter_map(|it| Some((it.began, self.scenario.steps.get(it.step)?)));
+        steps.filter(|(_, step)| step.action.is_harmful())
+    }
+
+    /// When the latest fault began that still lasts. One without a length lasts until the cluster is healthy.
+    pub(super) fn lasting_fault_began(&self) -> Option<Duration> {
+        let voters = Vec::from_iter(self.deployment.voters().iter().copied());
+        let is_impaired = self.health.healthy_since(&voters).is_none();
+        let lasting = self.begun_faults().filter(|(began, step)| {
+            step.length().map_or(is_impaired, |it| self.now() < *began + it)
+        });
+        lasting.map(|(began, _)| began).max().filter(|_| self.allows_faults())
     }
 
     /// The ending heals the faults and ends the holds, so what becomes true after it has no time.
@@ -29,17 +46,20 @@ impl World {
         Tracked { expect, gaps, .. }: &Tracked,
         faults: &[(Duration, usize)],
     ) -> Timing {
-        let end = self.faults_end();
+        let end = self.scenario.recipes_end();
         let mut delays = BTreeMap::new();
-        for gap in gaps.iter().filter(|gap| gap.end < end) {
+        let mut true_since = Duration::ZERO;
+        for gap in gaps.iter().filter(|gap| !gap.is_empty() && gap.end < end) {
             let is_cause = |began: Duration| (began..began + AT_ONCE).contains(&gap.start);
             let has_cause = faults.iter().any(|(began, _)| is_cause(*began));
-            let is_last = Some(gap) == gaps.last();
-            for (began, step) in faults.iter().filter(|(began, _)| *began <= gap.end) {
-                if is_cause(*began) || is_last && !has_cause {
+            for (began, step) in
+                faults.iter().filter(|(began, _)| (true_since..=gap.end).contains(began))
+            {
+                if is_cause(*began) || !has_cause {
                     delays.entry(*step).or_insert(gap.end - *began);
                 }
             }
+            true_since = gap.end;
         }
         // A lapse is for good, which needs no saying.
         let can_recover = !matches!(expect.condition, Condition::Lapsed(_));

@@ -94,6 +94,9 @@ impl World {
         if matches!(condition, Condition::Lapsed(_)) && self.has_overdue_renew() {
             return Some("a client was still failing to renew, and may lapse later".to_owned());
         }
+        if matches!(condition, Condition::Lapsed(_)) && self.has_untested_client() {
+            return Some("a client had not renewed since a fault began that still lasted, and may lapse later".to_owned());
+        }
         let Condition::Present(id, false) = *condition else { return None };
         let oracle = self.observers.oracle();
         if !self.parts().follows_log() || oracle.was_granted(id) {

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use lessor::MemberId;
+use lessor::{LeaseId, MemberId};
 
 use crate::judge::oracle::Oracle;
-use crate::judge::{Finding, Property, Reported, Subject};
+use crate::judge::{Finding, Property, Reported, Subject, Topic};
 use crate::record::breakpoint::StepCounter;
 use crate::record::evidence::conditions::Conditions;
 use crate::record::evidence::{Context, Failure};
@@ -15,6 +15,8 @@ pub(crate) struct Failures {
     violation: Option<Found>,
     deviation: Option<Found>,
     unmet: Option<Found>,
+    /// The first lapse of a client, which an expectation may notice only much later.
+    lapse: Option<Found>,
     pub(super) conditions: Conditions,
     /// Whether the run has a user's clients, which may be at fault.
     pub(super) has_application: bool,
@@ -54,6 +56,24 @@ impl Failures {
         if self.unmet.as_ref().is_none_or(|(first, _)| at < first.at) {
             self.unmet = Some(self.found(at, None, subjects, progress));
         }
+    }
+
+    pub(super) fn add_lapse(
+        &mut self,
+        at: Duration,
+        lease: impl FnOnce() -> Option<LeaseId>,
+        progress: Progress<'_>,
+    ) {
+        if self.lapse.is_none()
+            && let Some(lease) = lease()
+        {
+            let subjects = vec![Subject::Topic(Topic::Role), Subject::Lease(lease)];
+            self.lapse = Some(self.found(at, None, subjects, progress));
+        }
+    }
+
+    pub(super) fn blame_lapse(&mut self) {
+        self.unmet = self.unmet.take().or(self.lapse.clone());
     }
 
     /// The failure that decides the verdict, and the deviation that preceded it.

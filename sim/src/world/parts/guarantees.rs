@@ -1,6 +1,7 @@
 //! Until when each client that renews a lease may rely on it, and which clients have seen that time pass.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::Duration;
 
 use lessor::{Instant, LeaseId};
@@ -8,8 +9,9 @@ use lessor::{Instant, LeaseId};
 #[derive(Default)]
 pub(crate) struct Guarantees {
     ends: BTreeMap<(Renewer, LeaseId), Duration>,
-    /// For each guard of a built-in client or an application: its deadline on its own clock, and when it is to renew.
-    pub(crate) due: BTreeMap<(Renewer, LeaseId), (Instant, Duration)>,
+    /// For each guard of a built-in client or an application: its deadline on its own clock, and the time from its
+    /// last renew to its next.
+    pub(crate) due: BTreeMap<(Renewer, LeaseId), (Instant, Range<Duration>)>,
     by_end: BTreeSet<Lapse>,
     /// The first lapse of each client.
     lapses: BTreeMap<Renewer, Lapse>,

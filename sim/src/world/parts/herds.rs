@@ -62,7 +62,9 @@ impl Herds {
         servers: Servers,
         reach: &dyn Fn(MemberId) -> Reach,
     ) -> (Option<Output>, Duration) {
-        let etcd = self.clients[number].start_etcd(now, servers).expect("it is streaming");
+        let etcd = self.clients[number]
+            .start_etcd(now, servers, &mut self.random)
+            .expect("it is streaming");
         (etcd.poll(now, reach, &mut self.random), etcd.poll_timeout(now))
     }
 

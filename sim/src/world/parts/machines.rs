@@ -110,7 +110,16 @@ impl Machines {
 
     /// The first member after this one that serves requests; itself if no other does.
     pub(crate) fn next_up(&self, member: MemberId) -> Option<MemberId> {
-        self.ids().skip(position(member) + 1).find(|it| self.is_up(*it)).or(self.first_up())
+        self.next_where(member, &|it| self.is_up(it))
+    }
+
+    /// The next member after this one, in a circle, that is selected.
+    pub(crate) fn next_where(
+        &self,
+        member: MemberId,
+        is_selected: &dyn Fn(MemberId) -> bool,
+    ) -> Option<MemberId> {
+        self.ids().skip(position(member) + 1).chain(self.ids()).find(|it| is_selected(*it))
     }
 
     /// Whether the member has no engine, nor a commit that one has left behind.

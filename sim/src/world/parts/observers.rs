@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use lessor::{LeaseId, MemberId};
+use lessor::{LeaseId, MemberId, Request};
 
 use super::failures::Failures;
 use crate::judge::oracle::Oracle;
@@ -160,6 +160,25 @@ impl Observers {
         self.add_logged(now, None, mark);
     }
 
+    /// Adds what has become of the connection of a herd's client to the trace, and to that client's lane.
+    pub(crate) fn note_connection(
+        &mut self,
+        now: Duration,
+        (name, lease): (&str, LeaseId),
+        member: Option<MemberId>,
+        request: &Request,
+        label: &str,
+    ) {
+        let mark = self.recorder.trace().mark();
+        self.recorder.record_connection(now, member, request, label);
+        if let Some(events) = self.events.as_mut().filter(|it| it.shows(&[lease].into())) {
+            let text =
+                member.map_or(label.to_owned(), |member| format!("member {member}: {label}"));
+            events.client(now, name, "operation", &text, None);
+            self.add_logged(now, None, mark);
+        }
+    }
+
     /// Shows that a member runs, although neither a store nor the tap has reported its start.
     pub(crate) fn note_serving(&mut self, at: Duration, member: WithRole, is_restart: bool) {
         let mark = self.recorder.trace().mark();
@@ -200,6 +219,16 @@ impl Observers {
 
     pub(crate) fn fulfilment_mut(&mut self) -> &mut Fulfilment {
         &mut self.recorder.trace_mut().fulfilment
+    }
+
+    /// Remembers where in the run the first client has lapsed.
+    pub(crate) fn note_lapse(&mut self, now: Duration, lease: impl FnOnce() -> Option<LeaseId>) {
+        self.failures.add_lapse(now, lease, (&self.recorder.trace().steps, None));
+    }
+
+    /// Makes the first lapse the failure that the evidence explains, unless an earlier expectation was missed.
+    pub(crate) fn blame_lapse(&mut self) {
+        self.failures.blame_lapse();
     }
 
     pub(crate) fn add_miss(&mut self, miss: Miss, mut subjects: Vec<Subject>) {

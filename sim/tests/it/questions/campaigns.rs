@@ -2,12 +2,8 @@
 
 use serde_json::Value;
 
-use super::{edited, file, on};
+use super::{edited, file, fuzz, on};
 use crate::file_campaign::Directory;
-
-fn fuzz(text: &str, seeds: u32, code: i32) -> String {
-    Directory::with(&[("a.toml", text)]).sim(&format!("fuzz a.toml --seeds {seeds}"), code)
-}
 
 #[test]
 fn second_fault_of_a_kind_needs_its_own_effect() {

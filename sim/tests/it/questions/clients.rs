@@ -2,7 +2,7 @@
 
 use lessor_sim::scenario::Script;
 
-use super::{LOGS, assert_missed, clean, edited, file, on, schema_8, shipped};
+use super::{LOGS, assert_missed, clean, edited, file, fuzz, line, on, replay, schema_8, shipped};
 use crate::file_campaign::Directory;
 
 /// The expected losses are those of real clusters, in docs/reference/measurements.md.
@@ -94,12 +94,69 @@ fn guards_spread_over_the_members() {
 }
 
 #[test]
+fn etcd_client_forwards_in_any_schema() {
+    let text = file(
+        "herd = [{ leases = 12, ttl = '6s', client = 'etcd' }]\n\
+        step = [{ at = '3s..5s', crash = { member = 'follower' } }]\nexpect = [{ at = '20s', lapsed = 0 }]",
+    );
+    assert!(!fuzz(&text, 1, 1).contains("no member forwards"));
+    assert!(fuzz(&format!("forwards = false\n{text}"), 1, 0).contains("no member forwards"));
+}
+
+#[test]
+fn client_with_one_endpoint_waits_for_its_member() {
+    for client in ["client = 'etcd'", "renew_every = '2s'"] {
+        let text = format!(
+            "schema = 9\nherd = [{{ leases = 6, ttl = '10s', {client}, endpoints = 1 }}]\n\
+            step = [{{ stop = {{ member = 'follower', for = '11s' }} }}]\nexpect = [{{ lapsed = 0 }}]"
+        );
+        assert_missed(&text, "the guarantee of 2 clients");
+        clean(&edited(&text, "11s", "2s"), 0);
+        clean(&edited(&text, ", endpoints = 1", ""), 0);
+    }
+}
+
+#[test]
+fn machine_without_power_is_silent_to_loops_in_schema_9() {
+    let old = schema_8(
+        "herd = [{ leases = 6, ttl = '6s', renew_every = '2s', timeout = '5s' }]\n\
+        step = [{ at = '5s', crash = { member = 'follower' } }]\nexpect = [{ at = '20s', lapsed = 0 }]",
+    );
+    clean(&old, 0);
+    let text = edited(&old, "schema = 8", "schema = 9");
+    assert_missed(&text, "the guarantee of 2 clients");
+    line(&replay(&text, 0), "unacknowledged");
+    clean(&edited(&text, "crash", "kill"), 0);
+    clean(&edited(&text, "timeout = '5s'", "timeout = '2s'"), 0);
+}
+
+#[test]
+fn cut_link_loses_sessions_to_the_retransmission_timer() {
+    let text = "schema = 9\nherd = [{ leases = 100, ttl = '20s', client = 'etcd' }]\n\
+        step = [{ lose-requests = { member = 'all', for = '8s' } }]\nexpect = [{ lapsed = 0 }]";
+    assert_missed(text, "has run out");
+    clean(&edited(text, "8s", "6s"), 0);
+}
+
+#[test]
+fn clients_reach_a_member_only_once_it_has_joined() {
+    for client in ["client = 'etcd'", "renew_every = '1s', timeout = '9s'", "keep_alive = true"] {
+        let text = format!(
+            "schema = 9\nmembers = 4\nherd = [{{ leases = 12, ttl = '6s', {client} }}]\n\
+            step = [{{ at = '15s', join = {{ member = 4 }} }}]\nexpect = [{{ lapsed = 0 }}, {{ leases = 12 }}]"
+        );
+        clean(&text, 0);
+    }
+}
+
+#[test]
 fn conflicting_settings_are_refused() {
     for (keys, message) in [
         ("client = 'zk'", "allowed: etcd"),
         ("client = 'etcd', keep_alive = true", "remove `keep_alive`"),
         ("client = 'etcd', renew_every = '1s'", "remove `renew_every`"),
         ("pings = true", "`pings` needs"),
+        ("client = 'etcd', endpoints = 1", "needs schema = 9"),
         ("writes = true", "`writes` needs"),
         ("writes = true, renew_every = '1s', items = 0", "`writes` needs"),
     ] {

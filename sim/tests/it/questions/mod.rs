@@ -3,12 +3,15 @@
 use lessor_sim::record::report::Verdict;
 use lessor_sim::scenario::{Scenario, Script};
 
+use crate::file_campaign::Directory;
 use crate::roles::{LOGS, clean, findings, line, replay};
 
 mod campaigns;
 mod clients;
+mod defaults;
 mod edges;
 mod laws;
+mod notes;
 mod ranges;
 
 /// A cluster of three on the modelled log. The body starts at line 6.
@@ -24,12 +27,19 @@ fn schema_8(body: &str) -> String {
 }
 
 fn on(log: &str, text: &str) -> String {
+    if !text.contains("log = { ") {
+        return format!("{text}\nlog.name = '{log}'");
+    }
     edited(text, "log = { ", &format!("log = {{ name = '{log}', "))
 }
 
 fn edited(text: &str, from: &str, to: &str) -> String {
     assert!(text.contains(from), "{from} is not in {text}");
     text.replace(from, to)
+}
+
+fn fuzz(text: &str, seeds: u32, code: i32) -> String {
+    Directory::with(&[("a.toml", text)]).sim(&format!("fuzz a.toml --seeds {seeds}"), code)
 }
 
 fn shipped(name: &str) -> String {
@@ -47,26 +57,21 @@ fn assert_missed(text: &str, found: &str) {
 
 #[test]
 fn shipped_questions_fail_when_staged() {
-    let slow =
-        ("election_timeout = \"1s\"", "election_timeout = '6s' }\nconfig = { min_ttl = '2s'");
     for (name, (from, to), found) in [
-        ("failover", ("ttl = \"20s\"", "ttl = \"2s\""), "has run out"),
+        ("failover", (", pings = true", ""), "has run out"),
+        ("patroni-outage", ("1s..4s", "15s"), "has run out"),
+        ("client-go-outage", ("1s..4s", "15s"), "has run out"),
         ("which-ttl-survives", ("20s..30s", "2s..2.1s"), "has run out"),
         ("standby-takes-over", ("ttl = \"10s\"", "ttl = \"40s\""), "no client holds x"),
-        ("rolling-restart", ("for = \"3s\"", "for = \"25s\""), "no client holds x"),
+        ("rolling-restart", (", for = \"3s\"", ""), "no client holds x"),
         ("two-holders", ("most = 2", "most = 1"), "app-1 and app-2 hold x"),
-        ("failover-extends-a-lease", ("schema = 7", "schema = 6"), "lease 7 is absent"),
+        ("failover-extends-a-lease", ("\"5s\"", "\"1s\""), "lease 7 is absent"),
     ] {
         assert!(shipped(name).lines().count() <= 20, "{name}");
         for log in LOGS {
             let text = on(log, &shipped(name));
             clean(&text, 0);
-            let staged = edited(&text, from, to);
-            let is_about_lapses = found == "has run out";
-            assert_missed(
-                &if is_about_lapses { edited(&staged, slow.0, slow.1) } else { staged },
-                found,
-            );
+            assert_missed(&edited(&text, from, to), found);
         }
     }
 }

@@ -1,0 +1,237 @@
+//! Designs the experiment for a file of schema 9: its log, the moments of its steps, its length and its checks. This
+//! follows the draw of the file's ranges, so that each seed's times fit its TTLs.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::time::Duration;
+
+use lessor::{Config, Request};
+
+use super::capability::check_raft_election_timeout;
+use super::omitted::{CheckTime, Omitted};
+use super::ranges::Range;
+use super::recipe::DEFAULT_TTL;
+use super::{Condition, Instruction, LONGEST, PartName, ScenarioError, Script, Span, check};
+
+/// What the defaults need to know of the testbed or the program that runs a file.
+#[derive(Clone, Debug)]
+pub(crate) struct Environment {
+    pub(crate) members: u8,
+    /// The log in place of Raft.
+    pub(crate) log: Option<PartName>,
+    /// The settings that the file's `[config]` changes, in place of those of `lessor-server`.
+    pub(crate) config: Option<Config>,
+    pub(crate) min_duration: Duration,
+    /// The TTL of a program's leases.
+    pub(crate) ttl: Option<Duration>,
+    /// How long a program's clients take until they all run.
+    pub(crate) start_up: Duration,
+}
+
+impl Default for Environment {
+    fn default() -> Self {
+        Self {
+            members: 3,
+            log: None,
+            config: None,
+            min_duration: Duration::ZERO,
+            ttl: None,
+            start_up: Duration::ZERO,
+        }
+    }
+}
+
+/// A lookup is a request, so one at the very end would get no response.
+const LOOKUP_TIME: Duration = Duration::from_secs(1);
+
+impl Script {
+    /// Whether the file leaves out a key whose default may depend on the environment.
+    pub(crate) fn has_defaults(&self) -> bool {
+        self.ranges.as_ref().is_some_and(|it| it.omitted.any)
+    }
+
+    /// The file with the defaults for this environment. Call it before moving the file to another log.
+    pub(crate) fn in_environment(&self, environment: &Environment) -> Result<Self, ScenarioError> {
+        let Some(ranges) = self.ranges.as_ref().filter(|_| self.has_defaults()) else {
+            return Ok(self.clone());
+        };
+        let parsed = check::parse(Path::new(&self.name), &ranges.text, environment)?;
+        Ok(Self { name: self.name.clone(), seed: self.seed, ..parsed })
+    }
+
+    /// Moves a file that names no log from the modelled one to the best that it can use.
+    pub(super) fn fill_log(self, environment: &Environment) -> Result<Self, String> {
+        // A custom host's own seeds run on the modelled log, so it may not work on Raft.
+        let needs_model =
+            self.host != PartName::DRIVER || self.deployment.late_roles || self.deployment.bridged;
+        let needs_raft = self.steps.iter().any(|step| !self.supports(&step.action));
+        let log = match &environment.log {
+            Some(log) => log,
+            None if needs_model && !needs_raft => return Ok(self),
+            None => {
+                check_raft_election_timeout(self.upkeep.election_timeout)?;
+                &PartName::RAFT
+            }
+        };
+        let is_log_required = self.is_log_required;
+        let movable = Self { is_log_required: false, ..self };
+        Ok(Self { is_log_required, ..movable.moved_to(log).unwrap_or(movable) })
+    }
+
+    /// Replaces the placeholders of all times. `choose` draws the moment of each step.
+    pub(super) fn fill_times(
+        &mut self,
+        omitted: &Omitted,
+        environment: &Environment,
+        choose: &mut dyn FnMut(&Range) -> Duration,
+    ) -> Result<(), String> {
+        let min_ttl = self.config.slowest().min_ttl.as_duration();
+        for (herd, _) in self.herds.iter_mut().zip(&omitted.over).filter(|(_, over)| **over) {
+            herd.over = herd.renew_interval(min_ttl).min(self.duration - herd.start);
+        }
+        let (ttl, interval) = self.pace(environment, min_ttl);
+        let running = self
+            .herds
+            .iter()
+            .map(|it| it.start + it.over)
+            .fold(environment.start_up, Duration::max);
+        let over = self.fill_steps(omitted, running, interval, choose);
+        let began = self.steps.last().map_or(Duration::ZERO, |step| step.at);
+
+        let mut needed = if omitted.steps.iter().any(|it| it.at) { over } else { began };
+        for expect in &mut self.expects {
+            if let CheckTime::Within(time) = omitted.check_time(expect.position) {
+                expect.at = began + time;
+            }
+            needed = needed.max(expect.to.unwrap_or(expect.at));
+        }
+        if omitted.duration {
+            let ends = self
+                .herds
+                .iter()
+                .filter_map(|it| it.until)
+                .chain(self.ending.iter().map(|it| it.at));
+            let settled = ends.fold(over, Duration::max) + 2 * ttl + 5 * self.election_timeout();
+            self.duration = settled.max(needed + LOOKUP_TIME).max(environment.min_duration);
+        }
+        if self.duration > LONGEST {
+            return Err("the steps and two TTLs take more than 30d; give a `duration`, and each step an `at`".to_owned());
+        }
+        if self.duration < needed {
+            let [duration, needed] = [self.duration, needed].map(Span);
+            return Err(format!(
+                "`duration` is {duration}, but the steps and checks can take {needed} or more; remove it"
+            ));
+        }
+        self.fill_end(omitted);
+        Ok(())
+    }
+
+    /// The longest TTL and the longest renew interval.
+    fn pace(&self, environment: &Environment, min_ttl: Duration) -> (Duration, Duration) {
+        let single = self.ttls_of_steps().into_iter().chain(environment.ttl).max();
+        let single =
+            single.or(self.herds.is_empty().then_some(DEFAULT_TTL)).map(|it| it.max(min_ttl));
+        let ttls = self.herds.iter().map(|it| it.ttl.as_duration()).chain(single);
+        let intervals =
+            self.herds.iter().map(|it| it.renew_interval(min_ttl)).chain(single.map(third));
+        (ttls.fold(min_ttl, Duration::max), intervals.max().unwrap_or_default())
+    }
+
+    /// The TTLs of the grants and of the built-in clients' sessions.
+    pub(super) fn ttls_of_steps(&self) -> Vec<Duration> {
+        let mut ttls = Vec::new();
+        let mut clients = BTreeSet::new();
+        for action in self.steps.iter().map(|step| &step.action) {
+            if let Instruction::Request {
+                request: Request::Grant { ttl, .. } | Request::GrantOnce { ttl, .. },
+                ..
+            } = action
+            {
+                ttls.push(ttl.as_duration());
+            } else if let Some(recipe) = action.recipe() {
+                let default = clients.insert(recipe.client()).then_some(DEFAULT_TTL);
+                ttls.extend(recipe.ttl.map(|ttl| ttl.0).or(default));
+            }
+        }
+        ttls
+    }
+
+    /// Returns when the last step is over, or has begun if it never ends.
+    fn fill_steps(
+        &mut self,
+        omitted: &Omitted,
+        running: Duration,
+        interval: Duration,
+        choose: &mut dyn FnMut(&Range) -> Duration,
+    ) -> Duration {
+        // The clients' renews bunch at their ticks, so the moments of a single interval would miss some phases.
+        let wait =
+            Range { key: String::new(), label: String::new(), least: interval, most: 4 * interval };
+        let mut over = running;
+        let location = |position| omitted.of_step(position).map(|it| &it.location);
+        self.steps.sort_by_key(|step| step.position);
+        for group in
+            self.steps.chunk_by_mut(|one, next| location(one.position) == location(next.position))
+        {
+            let Some(omitted) = omitted.of_step(group[0].position) else { continue };
+            let at = if omitted.at { over + choose(&wait) } else { group[0].at };
+            group.iter_mut().for_each(|step| step.at = at);
+            let length = group[0].length().filter(|_| !omitted.length).unwrap_or_default();
+            // The cap keeps the sums from overflowing. The caller refuses such a time if it matters.
+            over = over.max(at + length).min(2 * LONGEST);
+        }
+        self.steps.sort_by_key(|step| step.at);
+        over
+    }
+
+    fn fill_end(&mut self, omitted: &Omitted) {
+        let end = self.duration;
+        self.ending.iter_mut().filter(|_| omitted.ending_at).for_each(|ending| ending.at = end);
+        for expect in &mut self.expects {
+            let is_lookup = matches!(expect.condition, Condition::Remaining { .. });
+            match omitted.check_time(expect.position) {
+                CheckTime::AtTheEnd if is_lookup => expect.at = end.saturating_sub(LOOKUP_TIME),
+                CheckTime::AtTheEnd => expect.at = end,
+                CheckTime::Throughout => expect.to = Some(end),
+                CheckTime::Stated | CheckTime::Within(_) => {}
+            }
+        }
+    }
+
+    /// Says in one line what the defaults are for this file, over all seeds.
+    pub(crate) fn describe_defaults(&self) -> Option<String> {
+        let ranges = self.ranges.as_ref()?;
+        let omitted = &ranges.omitted;
+        let range = |time: &dyn Fn(&Self) -> Option<Duration>| {
+            let least = Span(time(self)?);
+            let most = Span(time(self.highest())?);
+            Some(if least == most { least.to_string() } else { format!("{least}..{most}") })
+        };
+        let over = range(&|it| {
+            it.herds.iter().zip(&omitted.over).filter(|it| *it.1).map(|it| it.0.over).max()
+        });
+        let first =
+            self.steps.iter().find(|step| omitted.of_step(step.position).is_some_and(|it| it.at));
+        let at = range(&|it| Some(it.steps_by_position()[&first?.position].at));
+        let duration = range(&|it| omitted.duration.then_some(it.duration));
+        let timeout = self.upkeep.election_timeout.filter(|_| omitted.election_timeout);
+        let like = if self.defers_commits() { " as in lessor-server" } else { "" };
+        let parts = [
+            omitted.members.then(|| format!("a cluster of {}", self.members)),
+            omitted.log.then(|| format!("log {}{like}", self.log_name)),
+            timeout.map(|it| format!("election timeout {}", Span(it))),
+            ranges.environment.ttl.map(|it| format!("a TTL of {}", Span(it))),
+            over.map(|it| format!("clients start over {it}")),
+            first.zip(at).map(|(step, at)| format!("{} at {at}", step.action.name())),
+            duration.map(|it| format!("end at {it}")),
+        ];
+        parts.into_iter().flatten().reduce(|all, next| format!("{all}; {next}"))
+    }
+}
+
+/// A third of a TTL, in the whole milliseconds that a file can state.
+pub(super) fn third(ttl: Duration) -> Duration {
+    let third = ttl / 3;
+    Duration::new(third.as_secs(), third.subsec_millis() * 1_000_000)
+}

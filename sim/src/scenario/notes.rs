@@ -1,0 +1,190 @@
+//! The notes that follow from a file's text: where its runs differ from what its author may assume.
+
+use std::collections::BTreeSet;
+
+use lessor::{Config, MemberId};
+
+use super::operation::{Activity, Disruption};
+use super::trigger::RoleFilter;
+use super::variables::Selector;
+use super::{
+    Condition, Fault, LONGEST, NetworkSettings, Origin, PartName, Script, ScriptStep, Span,
+};
+
+impl Script {
+    /// All notes, except those on a raised TTL and on a move to another log. Call it before the draw.
+    pub(crate) fn notes(&self) -> Vec<String> {
+        let intervals =
+            self.zero_intervals().map(|key| format!("a `{key}` of 0s is raised to 1ms"));
+        let mut notes = Vec::from_iter(BTreeSet::from_iter(intervals));
+        notes.extend(self.describe_spared_herds());
+        // A saved failure replays one run, and asks no question.
+        if !self.may_miss {
+            notes.extend(self.describe_cut_fault());
+            if self
+                .expects
+                .iter()
+                .any(|it| matches!(it.condition, Condition::Lapsed(_) | Condition::Lock(..)))
+            {
+                notes.extend(self.describe_spared_links());
+                notes.extend(self.describe_fixed_moment());
+            }
+            notes.extend(self.describe_staying_leader());
+        }
+        notes
+    }
+
+    /// Says where a file that was moved from the modelled log may rely on member 1 leading from the start.
+    pub(crate) fn notes_on_move(&self, file: &str) -> Vec<String> {
+        let log = &self.log_name;
+        let mut notes = Vec::new();
+        if self.times_from == Origin::Start && *log != PartName::LOCAL {
+            notes.push(format!("{file}: on {log} the first election takes time; to wait for it, add times_from = \"first-primary\""));
+        }
+        let numbered = self.single_steps().find(|step| {
+            step.variables.members.is_empty() && !step.action.clone().members_mut().is_empty()
+        });
+        notes.extend(numbered.map(|ScriptStep { line, .. }| {
+format!("{file}:{line}: on {log} any member may lead; if the role matters, write \"leader\" or \"follower\"")
+}));
+        notes
+    }
+
+    /// Says so if a member's `min_ttl` can raise a TTL of the scenario.
+    pub(crate) fn describe_raised_ttl(&self) -> Option<String> {
+        let Self { config, upkeep, .. } = self.highest();
+        let min_ttl = config.slowest().min_ttl;
+        let ttls = self.herds.iter().map(|herd| herd.ttl.as_duration()).chain(self.ttls_of_steps());
+        let least = ttls.min().filter(|it| *it < min_ttl.as_duration())?;
+        let origin = match upkeep.election_timeout {
+            Some(timeout) if upkeep.default_config().min_ttl == min_ttl => {
+                format!("the `min_ttl` for an election timeout of {}, as in etcd", Span(timeout))
+            }
+            _ if Config::default().min_ttl == min_ttl => "the default `min_ttl`".to_owned(),
+            _ => "the `min_ttl` of [config]".to_owned(),
+        };
+        Some(format!(
+            "a TTL of {} is raised to {}, {origin}",
+            Span(least),
+            Span(min_ttl.as_duration())
+        ))
+    }
+
+    /// Names the faults of clients' traffic that miss a herd's renews.
+    fn describe_spared_herds(&self) -> BTreeSet<String> {
+        let mut notes = BTreeSet::new();
+        for action in self.steps.iter().map(|step| &step.action) {
+            let drops = matches!(
+                action.fault(),
+                Some(Fault::LoseRequests { .. } | Fault::LoseAnswers { .. })
+            );
+            let hits_sockets = matches!(
+                action.operation().map(|it| &it.what),
+                Some(Activity::Fault(
+                    Disruption::Refuse {} | Disruption::Reset {} | Disruption::Throttle { .. }
+                ))
+            );
+            for herd in self.herds.iter().filter(|it| {
+                hits_sockets || drops && it.keep_alive && self.host == PartName::DRIVER
+            }) {
+                let name = herd.name.escape_debug();
+                notes.extend(herd.describe_client().map(|client| {
+                    format!("`{}` does not hit the renews of {name} on their way to a member, since it is {client}", action.name())
+                }));
+            }
+        }
+        notes
+    }
+
+    fn describe_cut_fault(&self) -> Option<String> {
+        let ending = self.ending.as_ref()?.at;
+        let highest = self.highest();
+        let last_check = highest.expects.iter().map(|it| it.to.unwrap_or(it.at)).max()?;
+        let is_stated = self.ranges.as_ref().is_none_or(|it| !it.omitted.ending_at);
+        let is_cut = |step: &&ScriptStep| {
+            step.action.is_fault()
+                && step.at < ending
+                && step.length().is_some_and(|it| it < LONGEST && step.at + it > ending)
+        };
+        let step =
+            highest.steps.iter().find(is_cut).filter(|_| is_stated && last_check > ending)?;
+        Some(format!(
+            "the ending at {} cuts the `{}` in line {} short; {}",
+            Span(ending),
+            step.action.name(),
+            step.line,
+            self.short_form("`ending`, `duration` and each `at`")
+        ))
+    }
+
+    fn describe_spared_links(&self) -> Option<String> {
+        let has_noise =
+            self.steps.iter().any(|it| matches!(it.action.fault(), Some(Fault::Noise { .. })));
+        let has_network = self.highest().network != NetworkSettings::default();
+        let key = has_network.then_some("network").or(has_noise.then_some("noise"))?;
+        Some(format!(
+            "`{key}` applies only between members; delay and loss on a client's link are not simulated"
+        ))
+    }
+
+    /// Finds a fault that hits a herd at the same point between its renews in every seed.
+    fn describe_fixed_moment(&self) -> Option<String> {
+        let highest = self.highest();
+        let min_ttl = self.config.slowest().min_ttl.as_duration();
+        let (herd, _) = self.herds.iter().zip(&highest.herds).find(|(herd, highest)| {
+            let interval = herd.renew_interval(min_ttl);
+            let is_spread = herd.leases > 1 && 2 * highest.over >= interval;
+            let is_drawn =
+                highest.start != herd.start || highest.renew_interval(min_ttl) != interval;
+            herd.describe_client().is_some() && !is_spread && !is_drawn
+        })?;
+        let latest = highest.steps_by_position();
+        let step = self.steps.iter().find(|it| {
+            it.action.is_harmful() && it.at > herd.start && it.at == latest[&it.position].at
+        })?;
+        Some(format!(
+            "with at = \"{}\" in line {}, every seed hits {} at the same moment between its renews; give a range, or {}",
+            Span(step.at),
+            step.line,
+            herd.name.escape_debug(),
+            self.short_form("`duration` and each `at`")
+        ))
+    }
+
+    fn describe_staying_leader(&self) -> Option<String> {
+        let timeout = self.upkeep.election_timeout?;
+        let can_move =
+            self.log_name == PartName::MODELLED && self.moved_to(&PartName::RAFT).is_ok();
+        let hangs_leader = |step: &&ScriptStep| {
+            let Some(&Fault::SlowDisk { member, by, .. }) = step.action.fault() else {
+                return false;
+            };
+            by.0 >= timeout
+                && match step.variables.selector(member) {
+                    None => member == MemberId(1),
+                    Some(Selector::Role(role, _)) => *role != RoleFilter::Follower,
+                    Some(Selector::Name(_)) => false,
+                }
+        };
+        let step = self
+            .highest()
+            .single_steps()
+            .find(hangs_leader)
+            .filter(|_| can_move && !self.expects.is_empty())?;
+        Some(format!(
+            "the modelled leader stays despite the slow disk in line {}, but a real one hands over; use `fuzz --log raft`",
+            step.line
+        ))
+    }
+
+    /// The steps that are not part of one for all members, in which roles do not matter.
+    fn single_steps(&self) -> impl Iterator<Item = &ScriptStep> {
+        let groups = self.steps.chunk_by(|one, next| (one.at, one.line) == (next.at, next.line));
+        groups.filter(|group| group.len() < self.members.into()).flatten()
+    }
+
+    /// Advises the form in which the defaults choose these keys.
+    fn short_form(&self, keys: &str) -> String {
+        format!("{}leave out {keys}", if self.schema < 9 { "write schema = 9 and " } else { "" })
+    }
+}

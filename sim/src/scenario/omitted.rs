@@ -1,0 +1,189 @@
+//! Finds the keys that a file of schema 9 leaves out. It gives each a fixed default or a placeholder, so that the file
+//! parses as an older one does. [`defaults`](super::defaults) then replaces the placeholders.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use toml::Spanned;
+use toml::de::{DeTable, DeValue};
+
+use super::check::{Diagnostic, diagnostic};
+use super::notation::{NUMBERS, actions, as_table, fields, repeat_for_all, tables};
+use super::{LONGEST, RAFT_ELECTION_TIMEOUT, Span, span};
+
+/// The lists are in the order of the file. They are empty for an older schema.
+#[derive(Debug, Default)]
+pub(super) struct Omitted {
+    /// Whether the file leaves out any key of these.
+    pub(super) any: bool,
+    pub(super) members: bool,
+    pub(super) log: bool,
+    pub(super) election_timeout: bool,
+    pub(super) duration: bool,
+    pub(super) ending_at: bool,
+    pub(super) over: Vec<bool>,
+    pub(super) steps: Vec<OmittedOfStep>,
+    pub(super) expects: Vec<CheckTime>,
+}
+
+#[derive(Debug)]
+pub(super) struct OmittedOfStep {
+    /// The steps of one `member = "all"` share it.
+    pub(super) location: Range<usize>,
+    pub(super) at: bool,
+    pub(super) length: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum CheckTime {
+    Stated,
+    AtTheEnd,
+    Throughout,
+    /// This long after the last step began.
+    Within(Duration),
+}
+
+impl Omitted {
+    /// Leaves values of a wrong type in place, for serde to report.
+    pub(super) fn find(document: &mut DeTable<'_>, members: u8) -> Result<Self, Diagnostic> {
+        let mut omitted = Self::default();
+        omitted.of_cluster(document, members);
+        repeat_for_all(document);
+        for step in fields(document, &["step"]) {
+            let location = step.span();
+            if let Some(step) = as_table(step) {
+                omitted.refuse_times(step, &["at"], "remove it, or put this step first")?;
+                let at = omitted.insert(step, "at", time(Duration::ZERO));
+                let length = actions(step).any(|(name, action)| omitted.of_action(name, action));
+                omitted.steps.push(OmittedOfStep { location, at, length });
+            }
+        }
+        for herd in tables(document, "herd") {
+            omitted.refuse_times(herd, &["until"], "remove it")?;
+            let over = omitted.insert(herd, "over", time(Duration::ZERO));
+            omitted.over.push(over);
+        }
+        for expect in tables(document, "expect") {
+            let remedy = "remove it to check at the end, or write within = \"12s\" to count from the last step";
+            omitted.refuse_times(expect, &["at", "from", "to"], remedy)?;
+            let time = omitted.of_expectation(expect)?;
+            omitted.expects.push(time);
+        }
+        for ending in tables(document, "ending") {
+            omitted.refuse_times(ending, &["at"], "remove it")?;
+            omitted.ending_at = omitted.insert(ending, "at", time(Duration::ZERO));
+        }
+        omitted.duration = omitted.insert(document, "duration", time(LONGEST));
+        Ok(omitted)
+    }
+
+    pub(super) fn of_step(&self, position: Option<usize>) -> Option<&OmittedOfStep> {
+        self.steps.get(position?)
+    }
+
+    pub(super) fn check_time(&self, position: usize) -> CheckTime {
+        self.expects.get(position).copied().unwrap_or(CheckTime::Stated)
+    }
+
+    fn of_cluster(&mut self, document: &mut DeTable<'_>, mut members: u8) {
+        self.insert(document, "times_from", DeValue::String("first-primary".into()));
+        self.insert(document, "log", DeValue::Table(DeTable::new()));
+        for log in tables(document, "log") {
+            // Only the modelled log has delays, whatever a seed draws for them.
+            self.log =
+                !log.keys().any(|it| it.get_ref() == "name" || it.get_ref().ends_with("_delay"));
+            self.any |= self.log;
+            match word(log, "name") {
+                None | Some("modelled" | "raft") => {
+                    self.election_timeout =
+                        self.insert(log, "election_timeout", time(RAFT_ELECTION_TIMEOUT));
+                }
+                Some("local") => members = 1,
+                Some(_) => {}
+            }
+        }
+        let members = DeValue::parse(NUMBERS[usize::from(members) - 1]).expect("it is a number");
+        self.members = self.insert(document, "members", members.into_inner());
+    }
+
+    /// Returns whether the action lacks a length that older schemas require. It then outlasts any run.
+    fn of_action(&mut self, name: &str, action: &mut DeTable<'_>) -> bool {
+        match (name, word(action, "action")) {
+            // The length of these is also the size of the clock's step.
+            ("client", Some("clock-forward" | "clock-back")) => false,
+            ("client", _) => self.insert(action, "lasts", time(LONGEST)),
+            ("pause", _) => self.insert(action, "for", time(LONGEST)),
+            _ => false,
+        }
+    }
+
+    fn of_expectation(&mut self, expect: &mut DeTable<'_>) -> Result<CheckTime, Diagnostic> {
+        let has = |keys: &[&str]| keys.iter().any(|key| expect.contains_key(*key));
+        let is_stated = has(&["at", "from", "to"]);
+        let check_time = match expect.get("within") {
+            None if is_stated => return Ok(CheckTime::Stated),
+            None if has(&["holders_at_most", "every"]) => CheckTime::Throughout,
+            None => CheckTime::AtTheEnd,
+            Some(within) if is_stated || has(&["every"]) || self.steps.is_empty() => {
+                let message = "`within` counts from the last step, so it needs a step, and no `at`, `from`, `to` or `every`";
+                return Err(diagnostic(within.span(), message));
+            }
+            Some(within) => {
+                let invalid =
+                    || diagnostic(within.span(), format!("`within` must be {}", span::FORM));
+                CheckTime::Within(
+                    within.get_ref().as_str().and_then(span::parse).ok_or_else(invalid)?,
+                )
+            }
+        };
+        expect.remove("within");
+        if check_time == CheckTime::Throughout {
+            self.insert(expect, "from", time(Duration::ZERO));
+            self.insert(expect, "to", time(Duration::from_millis(1)));
+        } else {
+            self.insert(expect, "at", time(Duration::ZERO));
+        }
+        Ok(check_time)
+    }
+
+    /// Refuses a fixed time once a step has none, because the seed could draw that step later.
+    fn refuse_times(
+        &self,
+        table: &DeTable<'_>,
+        keys: &[&str],
+        remedy: &str,
+    ) -> Result<(), Diagnostic> {
+        let stated = keys.iter().find_map(|key| Some((key, table.get(*key)?)));
+        let Some((key, value)) = stated.filter(|_| self.steps.last().is_some_and(|it| it.at))
+        else {
+            return Ok(());
+        };
+        let message = format!(
+            "`{key}` is a fixed time, but a step without `at` may come after it; {remedy}, or give every step an `at`"
+        );
+        Err(diagnostic(value.span(), message))
+    }
+
+    /// Returns whether the key was absent.
+    fn insert<'i>(
+        &mut self,
+        table: &mut DeTable<'i>,
+        key: &'static str,
+        value: DeValue<'i>,
+    ) -> bool {
+        let is_absent = !table.contains_key(key);
+        if is_absent {
+            table.insert(Spanned::new(0..0, key.into()), Spanned::new(0..0, value));
+        }
+        self.any |= is_absent;
+        is_absent
+    }
+}
+
+fn time<'i>(time: Duration) -> DeValue<'i> {
+    DeValue::String(Span(time).to_string().into())
+}
+
+fn word<'t>(table: &'t DeTable<'_>, key: &str) -> Option<&'t str> {
+    table.get(key)?.get_ref().as_str()
+}

@@ -1,0 +1,196 @@
+//! What a file of schema 9 leaves out.
+
+use lessor_sim::scenario::{Script, Span};
+use rand_chacha::ChaCha8Rng;
+use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
+
+use super::{assert_missed, clean, edited, fuzz, line, replay, shipped};
+use crate::file_campaign::Directory;
+
+const HERD: &str = "herd = [{ leases = 3, ttl = '6s', renew_every = '1s' }]";
+const KILL: &str = "{ kill = { member = 'leader', for = '3s' } }";
+
+fn short(body: &str) -> String {
+    format!("schema = 9\n{body}")
+}
+
+#[test]
+fn summary_says_what_was_assumed() {
+    let twice = format!("{HERD}\nstep = [{KILL}, {KILL}]");
+    for (body, assumed) in [
+        (
+            &*twice,
+            "a cluster of 3; log raft as in lessor-server; election timeout 1s; clients start over 1s; kill at 2s..5s; end at 26s..32s\n",
+        ),
+        (
+            &format!("{HERD}\nstep = [{{ pause = {{ member = 'all' }} }}]"),
+            "pause at 2s..5s; end at 19s..22s\n",
+        ),
+        (&format!("{twice}\nexpect = [{{ within = '40s', leases = 3 }}]"), "end at 47s..53s\n"),
+        // The TTL is raised to 6 s.
+        (
+            "log.election_timeout = '4s'\nherd = [{ leases = 1, ttl = '1s', client = 'etcd' }]",
+            "over 2s; end at 34s\n",
+        ),
+        (
+            "herd = [{ leases = 1, ttl = '3s..6s', client = 'etcd' }]",
+            "over 1s..2s; end at 12s..19s\n",
+        ),
+        (
+            "step = [{ depose = {} }]",
+            "log modelled; election timeout 1s; depose at 3.333s..13.332s",
+        ),
+        ("log.name = 'local'", "assumed: a cluster of 1; end at 25s\n"),
+    ] {
+        let printed = fuzz(&short(body), 1, 0);
+        assert!(printed.contains(assumed), "{printed}");
+    }
+}
+
+#[test]
+fn within_counts_from_the_last_step() {
+    let text = short(&format!(
+        "{HERD}\nstep = [{KILL}, {KILL}]\nexpect = [{{ within = '6s', primary = 'any' }}]"
+    ));
+    clean(&text, 0);
+    assert_missed(&edited(&text, "within = '6s'", "within = '300ms'"), "no member is primary");
+    assert!(fuzz(&text, 1, 0).contains("expect = { within = \"6s\", primary = \"any\" } was met"));
+    clean(&short(&format!("{HERD}\nexpect = [{{ lease = 1000, remaining_at_least = '4s' }}]")), 0);
+}
+
+#[test]
+fn time_that_could_precede_a_step_is_refused() {
+    for (rest, message) in [
+        ("]\nexpect = [{ at = '9s', lapsed = 0 }]", "x:3: `at` is a fixed time"),
+        ("]\nexpect = [{ from = '1s', to = '9s', lapsed = 0 }]", "x:3: `from` is a fixed time"),
+        ("]\nending.at = '9s'", "x:3: `at` is a fixed time"),
+        ("]\nherd = [{ leases = 1, ttl = '9s', until = '9s' }]", "x:3: `until` is a fixed time"),
+        (", { at = '9s', heal = {} }]", "x:2: `at` is a fixed time"),
+        ("]\nduration = '9s'", "x:3: `duration` is 9s"),
+    ] {
+        let text = short(&format!("step = [{KILL}{rest}"));
+        let error = Script::from_toml("x", &text).unwrap_err().to_string();
+        assert!(error.starts_with(message), "{error}");
+        Script::from_toml("x", &edited(&text, "{ kill", "{ at = '1s', kill")).unwrap();
+    }
+}
+
+#[test]
+fn key_without_a_default_is_asked_for() {
+    for (body, message) in [
+        ("expect = [{ within = '1s', leases = 0 }]", "it needs a step"),
+        ("step = [{ heal = {} }]\nexpect = [{ within = 1, leases = 0 }]", "`within` must be"),
+        ("herd = [{ leases = 1, ttl = '9s..20d' }]", "give a `duration`"),
+        ("step = [{ client = { action = 'clock-back' } }]", "`lasts` is missing"),
+        ("log.election_timeout = '1s..2m'", "on raft it must be"),
+        ("herd = [{ leases = 1, ttl = '9s', client = 'etcd', endpoints = 2 }]", "can only be 1"),
+        (
+            "herd = [{ leases = 1, ttl = '9s', keep_alive = true, endpoints = 1 }]",
+            "`endpoints` needs client",
+        ),
+        (
+            "forwards = false\nherd = [{ leases = 1, ttl = '9s', client = 'etcd', endpoints = 1 }]",
+            "add forwards",
+        ),
+    ] {
+        let error = Script::from_toml("x", &short(body)).unwrap_err().to_string();
+        assert!(error.contains(message), "{error}");
+    }
+}
+
+/// Stored files rely on these values.
+#[test]
+fn fixture_keeps_its_defaults() {
+    let report = replay(include_str!("../../fixtures/scenario-9.toml"), 0);
+    line(
+        &report,
+        "a cluster of 3: log raft, store redb, host driver, forwarding, deferred commits",
+    );
+    line(&report, "keeps 10000 entries or 33554432 bytes");
+    line(&report, "is paused for the rest of the run");
+    assert!(report.is_liveness_checked() && report.violations.is_empty());
+    assert_eq!(report.unmet.len(), 1);
+}
+
+#[test]
+fn longer_run_has_no_further_lapse() {
+    let mut with_lapses = 0;
+    for seed in 0..40 {
+        let mut random = ChaCha8Rng::seed_from_u64(seed);
+        let mut pick = |all: &[&'static str]| all[random.next_u32() as usize % all.len()];
+        let client = pick(&[
+            "client = 'etcd'",
+            "client = 'etcd', pings = true",
+            "client = 'etcd', endpoints = 1",
+            "renew_every = '1s'",
+            "renew_every = '1s', writes = true",
+            "keep_alive = true",
+        ]);
+        let steps = (0..=seed % 2).map(|_| {
+            let fault = pick(&["crash", "kill", "stop", "pause", "isolate", "lose-requests"]);
+            format!(
+                "{{ {fault} = {{ member = '{}', for = '1s..15s' }} }},",
+                pick(&["leader", "follower", "all"])
+            )
+        });
+        let text = short(&format!(
+            "herd = [{{ leases = 6, ttl = '2s..15s', {client} }}]\nstep = [{}]\nexpect = [{{ lapsed = 0 }}]",
+            String::from_iter(steps)
+        ));
+        let derived = replay(&text, seed);
+        // A stated duration must cover the steps of every seed.
+        let duration = Span((2 * derived.virtual_time).max(std::time::Duration::from_secs(75)));
+        let longer = replay(&format!("{text}\nduration = '{duration}'"), seed);
+        assert_eq!(
+            line(&derived, "as expected").words,
+            line(&longer, "as expected").words,
+            "seed {seed} of {text}"
+        );
+        with_lapses += derived.unmet.len();
+    }
+    assert!((5..35).contains(&with_lapses), "{with_lapses}");
+}
+
+#[test]
+fn seed_of_the_file_does_not_change_a_campaign() {
+    let hashes = |seed| {
+        let here = Directory::with(&[(
+            "a.toml",
+            &short(&format!("seed = {seed}\n{HERD}\nstep = [{KILL}]")),
+        )]);
+        here.sim("fuzz a.toml --seeds 2 --json a.json", 0);
+        let seeds = &here.json("a.json")["files"][0]["tally"]["seeds"];
+        [0, 1].map(|it| seeds[it]["hash"].as_str().unwrap().to_owned())
+    };
+    assert_eq!(hashes(0), hashes(1));
+}
+
+#[test]
+fn miss_is_brief_and_shows_its_cause() {
+    let here = Directory::with(&[("a.toml", &edited(&shipped("failover"), ", pings = true", ""))]);
+    let printed = here.sim("fuzz a.toml --seeds 6", 1);
+    assert!(printed.lines().count() <= 28 && printed.contains("fresh process: 4\n"), "{printed}");
+    assert_eq!(printed.matches(" replay ").count(), 1, "{printed}");
+    assert!(printed.lines().last().unwrap().contains("clients that lapsed: "), "{printed}");
+    let after = |start| printed.split_once(start).unwrap().1.split_whitespace().next().unwrap();
+    let saved = after("for example in ");
+    for key in [
+        "schema = 9",
+        "members = 3",
+        "name = \"raft\"",
+        "over = \"10s\"",
+        "\nduration = ",
+        "\nat = ",
+    ] {
+        assert!(here.read(saved).contains(key), "{key}");
+    }
+    let trace = here
+        .sim(&format!("replay {saved} --lease {} --events a.jsonl", after("that of herd-1/")), 1);
+    let trace = String::from_iter(trace.lines().filter(|it| !it.starts_with("  |")));
+    for text in [&printed, &trace, &here.read("a.jsonl")] {
+        assert!(
+            ["power lost", ": unacknowledged", ": gave up"].iter().all(|it| text.contains(it)),
+            "{text}"
+        );
+    }
+}
