@@ -33,14 +33,14 @@ step_sessions() {
 
 # One fault on one cluster. Only step_sessions runs this.
 step_sessions_of_cluster() {
-    local launcher=launch_member cells=({pings,no_pings}-{5,10,20,30}) sessions=() copies=${SESSIONS:-6}
+    local launcher=launch_member cells=({pings,no_pings}-{5,10,20,30}) sessions=() copies=6
     local cell copy session leader follower term
     local -A renews=()
     prepare_network
     start_cluster "$SERVER" 1 2 3
     [ "$SERVER" != lessor ] || cells+=(native-10)
     for cell in "${cells[@]}"; do
-        for copy in $(seq "$copies"); do
+        for copy in $(seq $copies); do
             sessions+=("$cell-$copy")
             background "$cell-$copy" hold_session "${cell%-*}" "${cell#*-}" ${#sessions[@]} "$copy"
         done
