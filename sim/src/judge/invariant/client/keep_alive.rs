@@ -100,7 +100,7 @@ impl FactCheck for KeepAlive {
                     guard.forwarded = Some(sent);
                     guard.is_over |= guard.refused == Some(scene.now);
                     if let Some(ttl) = ttl {
-                        guard.handle_success(scene, sent, ttl);
+                        guard.handle_success(scene, id, sent, ttl)?;
                     }
                 }
             }
@@ -111,7 +111,7 @@ impl FactCheck for KeepAlive {
                 {
                     guard.handle_rejection(scene.now, answer);
                     if let Ok(Response::Renewed { ttl }) = answer {
-                        guard.handle_success(scene, sent, *ttl);
+                        guard.handle_success(scene, *id, sent, *ttl)?;
                     }
                 }
             }
@@ -210,11 +210,19 @@ impl GuardModel {
         }
     }
 
-    /// Records the success of the renew that was sent at `sent`.
-    fn handle_success(&mut self, scene: &Scene<'_>, sent: Instant, ttl: Ttl) {
+    /// Records the success of the renew that was sent at `sent`. It does not make up for a deadline that has passed.
+    fn handle_success(
+        &mut self,
+        scene: &Scene<'_>,
+        id: LeaseId,
+        sent: Instant,
+        ttl: Ttl,
+    ) -> Result<(), Finding> {
+        self.check_overdue_loss(scene, id)?;
         self.last_success = Some((sent, ttl, scene.now));
         let next = sent.saturating_add(ttl.as_duration() / 3);
         self.next = Some(next.max(self.clock.read(scene.now)));
+        Ok(())
     }
 
     /// Records a clock reading of the guard, and checks that a due renew is not late.
@@ -372,6 +380,23 @@ mod tests {
             let mut history = guarded();
             history.at(at);
             let seen = history.check(Fact::Ended { end: &end });
+            assert_eq!(seen.err().map(|broken| broken.property), verdict);
+        }
+    }
+
+    #[test]
+    fn canary_guard_awaits_a_response_beyond_its_deadline() {
+        for (at, verdict) in [(15_000, None), (15_002, Some(Property::S18))] {
+            let mut history = guarded();
+            let ticket = Ticket(2);
+            history.at(8_334);
+            assert_eq!(guard_event(&mut history, GuardNews::Looks), Ok(Checked::Skipped));
+            history.holds(Fact::Came { ticket, request: &renew(7) });
+            history.at(at);
+            history.holds(Fact::Decided { ticket, answer: &Ok(renewed(10_000)) });
+            let durable = LogIndex(0);
+            let seen =
+                history.check(Fact::Told { ticket, asked: true, speaks_of: durable, durable });
             assert_eq!(seen.err().map(|broken| broken.property), verdict);
         }
     }
