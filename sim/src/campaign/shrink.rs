@@ -47,18 +47,21 @@ pub(crate) struct Shortest {
     pub(crate) complete: bool,
 }
 
-/// Implements [`shrink`].
+/// Implements [`shrink`]. `may_move_origin` says whether the result may count its times from the first primary.
 pub(crate) fn shrink_failure(
     testbed: &Testbed,
     scenario: &Script,
     goal: &str,
+    may_move_origin: bool,
     budget: &Budget,
     progress: &dyn Fn(&Script),
 ) -> Shortest {
     deadline::within(budget.time, &budget.interrupted, |over| {
         let scenario = &scenario.drawn();
         let goal = Goal::new(testbed, scenario, goal, over);
-        let fails = |candidate: &Script, cancelled: &_| goal.fails(candidate, cancelled);
+        let fails = |candidate: &Script, cancelled: &_| {
+            goal.allows_times(scenario, candidate) && goal.fails(candidate, cancelled)
+        };
         let controls = goal.controls(scenario, over);
         let can_pass = |candidate: &Script, cancelled: &_| {
             controls.iter().all(|control| goal.is_met_under(*control, candidate, cancelled))
@@ -69,6 +72,9 @@ pub(crate) fn shrink_failure(
         };
         search.cut_after(goal.failed_at());
         search.simplify();
+        if may_move_origin {
+            search.await_first_primary();
+        }
         search.add_slack();
         search.finish()
     })

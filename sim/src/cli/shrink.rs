@@ -90,7 +90,7 @@ pub(crate) fn run(tool: &Tool, args: &ShrinkArgs) -> u8 {
     progress.say(&format!("violates {goal}, {size}"));
     let time = args.time.saturating_sub(first.wall);
     let budget = Budget { time, jobs: args.jobs, interrupted: interrupt.flag() };
-    let shrunk = shrink_failure(&tool.testbed, &scenario, &goal, &budget, &|best| {
+    let shrunk = shrink_failure(&tool.testbed, &scenario, &goal, true, &budget, &|best| {
         progress.done();
         progress.say(&format!("violates {goal}, {size} → {}", self::size(best)));
     });

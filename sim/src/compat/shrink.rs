@@ -37,7 +37,8 @@ pub fn shrink(
             .fails(candidate, cancelled)
     };
     let progress = |best: &Script| progress(&best.into());
-    let search = || shrink_failure(testbed, &script, goal, budget, &progress);
+    // A `Scenario` has no `times_from`.
+    let search = || shrink_failure(testbed, &script, goal, false, budget, &progress);
     with_implied_settings(search, budget, &fails, &progress)
 }
 

@@ -91,6 +91,19 @@ fn shrinking_keeps_the_fault_that_loses_a_lease() {
 }
 
 #[test]
+fn shrinking_keeps_the_times_of_a_missed_expectation() {
+    let text = "schema = 8\nmembers = 3\nduration = '45s'\ntimes_from = 'first-primary'\nlog.election_timeout = '1s'\n\
+        herd = [{ leases = 20, ttl = '20s', client = 'etcd' }]\nexpect = [{ at = '39s', lapsed = 0 }]\n\
+        step = [{ at = '1s', grant = { ttl = '9s' } }, { at = '9.5s', crash = { member = 'leader', for = '25s' } }]";
+    let here = Directory::with(&[("a.toml", text)]);
+    let printed = here.sim("shrink a.toml --time 1h -o short.toml", 1);
+    let short = here.read("short.toml");
+    assert!(short.contains("at = \"9.5s\"") && short.contains("leases = 1\n"), "{short}");
+    assert!(!short.contains("grant"), "{short}");
+    assert!(printed.contains(": renewed") && printed.contains(": gave up"), "{printed}");
+}
+
+#[test]
 fn shards_merge_to_the_whole() {
     let here =
         Directory::with(&[("a.toml", FAILOVER), ("b.toml", &FAILOVER.replace("3.5s", "7s"))]);

@@ -8,7 +8,7 @@ use crate::campaign::fingerprint::{EXPECTATION, fails_like};
 use crate::host::{Job, Options, Testbed};
 use crate::record::fulfilment::Miss;
 use crate::record::report::Report;
-use crate::scenario::Script;
+use crate::scenario::{Script, ScriptStep};
 
 pub(crate) struct Goal<'a> {
     testbed: &'a Testbed,
@@ -63,6 +63,25 @@ impl<'a> Goal<'a> {
             }
             Control::OtherSeed => (0..super::SEEDS).map(|seed| scenario.with_seed(seed)).any(meets),
         }
+    }
+
+    /// A missed expectation keeps the times of its steps. At other times it could be missed for another reason, such as
+    /// a client that has not yet renewed.
+    pub(super) fn allows_times(&self, original: &Script, candidate: &Script) -> bool {
+        let is_unmoved = |step: &ScriptStep| {
+            let before = original
+                .steps
+                .iter()
+                .find(|it| it.position.is_some() && it.position == step.position);
+            before.is_none_or(|it| {
+                it.at == step.at && step.length().is_none_or(|own| Some(own) == it.length())
+            })
+        };
+        let ending = |script: &Script| script.ending.as_ref().map(|it| it.at);
+        self.miss().is_none()
+            || candidate.times_from == original.times_from
+                && candidate.steps.iter().all(is_unmoved)
+                && ending(candidate).is_none_or(|at| Some(at) == ending(original))
     }
 
     pub(crate) fn fails(&self, candidate: &Script, cancelled: &Arc<AtomicBool>) -> bool {

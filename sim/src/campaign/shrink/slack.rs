@@ -2,10 +2,12 @@
 //!
 //! The search makes each wait as short as possible, so any change of timing would let its result pass with the bug.
 
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use super::Search;
-use crate::scenario::{Origin, Script};
+use super::{Fails, Search};
+use crate::scenario::{Origin, PartName, Script};
 
 /// The slack to try for the first wait, which must outlast start-up, and for the others.
 const FIRST_MS: [u64; 3] = [1_000, 100, 10];
@@ -13,6 +15,16 @@ const OTHER_MS: [u64; 3] = [50, 10, 2];
 const NUDGE: Duration = Duration::from_millis(1);
 
 impl Search<'_> {
+    /// Counts the times from the first primary, unless the bug needs start-up. Raft's first election can outlast any
+    /// slack, and a request before it fails on correct code too.
+    pub(super) fn await_first_primary(&mut self) {
+        let fails = self.fails;
+        if self.best.log_name == PartName::RAFT {
+            let later = Script { times_from: Origin::FirstPrimary, ..self.best.clone() };
+            self.accepts_if(&later, &|it, cancelled| fails_off_the_edge(fails, it, cancelled));
+        }
+    }
+
     /// Lengthens each wait, if the scenario then also fails with twice that slack, and with all steps a little earlier
     /// or later. So a bug that needs start-up or one instant keeps its times.
     pub(super) fn add_slack(&mut self) {
@@ -32,16 +44,21 @@ impl Search<'_> {
         let fails = self.fails;
         for slack in slacks_ms.map(Duration::from_millis) {
             let keeps_failing = |candidate: &Script, cancelled: &_| {
-                fails(candidate, cancelled)
+                fails_off_the_edge(fails, candidate, cancelled)
                     && fails(&delayed(candidate, position, slack), cancelled)
-                    && fails(&moved(candidate, |at| at.saturating_sub(NUDGE)), cancelled)
-                    && fails(&moved(candidate, |at| at + NUDGE), cancelled)
             };
             if self.accepts_if(&delayed(&self.best, position, slack), &keeps_failing) {
                 return;
             }
         }
     }
+}
+
+/// Whether the scenario fails, also with all steps a little earlier or later.
+fn fails_off_the_edge(fails: Fails<'_>, scenario: &Script, cancelled: &Arc<AtomicBool>) -> bool {
+    fails(scenario, cancelled)
+        && fails(&moved(scenario, |at| at.saturating_sub(NUDGE)), cancelled)
+        && fails(&moved(scenario, |at| at + NUDGE), cancelled)
 }
 
 /// The scenario with a longer wait before a step. The wait before the first one delays herds and expectations too.
@@ -68,7 +85,6 @@ fn moved(scenario: &Script, time: fn(Duration) -> Duration) -> Script {
 #[cfg(test)]
 mod tests {
     use std::ops::RangeInclusive;
-    use std::sync::Arc;
 
     use super::*;
 
@@ -84,6 +100,22 @@ mod tests {
         let mut search = Search::new(&scenario, Some(1), &Arc::default(), &fails, &|_| {});
         search.add_slack();
         of(&search.best)
+    }
+
+    #[test]
+    fn raft_awaits_its_primary_unless_the_bug_needs_start_up() {
+        for (log, needs_start_up, origin) in [
+            ("raft", false, Origin::FirstPrimary),
+            ("raft", true, Origin::Start),
+            ("modelled", false, Origin::Start),
+        ] {
+            let text = format!("schema = 8\nduration = '1s'\nlog.name = '{log}'");
+            let scenario = Script::from_toml("a.toml", &text).unwrap();
+            let fails = |it: &Script, _: &_| !needs_start_up || it.times_from == Origin::Start;
+            let mut search = Search::new(&scenario, Some(1), &Arc::default(), &fails, &|_| {});
+            search.await_first_primary();
+            assert_eq!(search.best.times_from, origin, "{log}");
+        }
     }
 
     #[test]
