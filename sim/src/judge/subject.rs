@@ -171,7 +171,8 @@ impl Topic {
     /// The topics that a clause of the specification concerns.
     pub(crate) fn of_clause(clause: Clause) -> &'static [Self] {
         match clause {
-            Clause::Answer | Clause::Waits => &[Self::Response],
+            // A response that relies on the wrong round looks correct without the other rounds.
+            Clause::Answer | Clause::Waits => &[Self::Response, Self::ReadIndex],
             Clause::Durable => &[Self::Response, Self::Commit],
             Clause::Proposal | Clause::NewId => &[Self::Proposal],
             Clause::Question => &[Self::ReadIndex],

@@ -214,7 +214,7 @@ impl<'e> Drawing<'e> {
                 ("process", _, "down" | "power-lost" | "stopped" | "failed") => {
                     ('#', "DOWN".to_owned())
                 }
-                ("process", _, "opened") => ('.', String::new()),
+                ("process", _, "opened") => ('-', String::new()),
                 _ => continue,
             };
             let at = time(event);
@@ -426,8 +426,8 @@ const MAX_LINES: usize = 3;
 /// Faults that belong to no single member.
 const LINKS: [&str; 5] = ["partition", "block", "delay", "noise", "heal"];
 const LEGEND: &str = "\
-P primary, L leader that is not promoted, . follower, # down, ~ a fault,
-! found expired; G grant, R renew and so on: + ok, ? unknown, x rejected;
+P primary, L leader that is not promoted, . follower, - no known role, # down,
+~ a fault, ! found expired; G grant, R renew and so on: + ok, ? unknown, x rejected;
 ttl: tenths that remain, as the member or the client counts, _ none;
 replicas: how many members have the lease
 ";

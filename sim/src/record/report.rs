@@ -243,7 +243,10 @@ impl Report {
         let panic = self.panic.iter().filter(is_unlisted).map(Panic::to_string);
         let violations = self.violated().map(|violation| violation.to_string());
         let came_first = |deviation: &Reported| {
-            self.violations.first().is_none_or(|violation| deviation.at < violation.at)
+            // A violation of the specification is the deviation itself.
+            let precedes =
+                |it: Reported| deviation.at <= it.at && !it.finding.is_of(Property::SPEC);
+            self.violated().next().is_none_or(precedes)
         };
         let first = self.deviated().filter(came_first);
         let first = first.map(|deviation| format!("first deviation: {deviation}"));

@@ -8,6 +8,8 @@ use lessor::{
 };
 use lessor_sim::campaign::bank::Figures;
 use lessor_sim::campaign::seeds::fingerprint;
+use lessor_sim::judge::Property;
+use lessor_sim::record::report::Report;
 use lessor_sim::record::trace::{Line, folded};
 use lessor_spec::{Clause, Deviation, Specification};
 
@@ -34,6 +36,17 @@ fn deviation_leads_with_what_happened() {
     assert!(text.starts_with("request ") && text.contains("got the response \"renewed"), "{text}");
     assert!(text.ends_with(&format!("on member 1: {}", Clause::Answer.says())), "{text}");
     assert_eq!(fingerprint(&report), "SPEC-response");
+}
+
+#[test]
+fn deviation_at_the_instant_of_a_violation_is_shown() {
+    let shows = |report: &Report| report.findings().any(|it| it.starts_with("first deviation: "));
+    let mut report = with_lies("8s");
+    assert!(!shows(&report), "the deviation is the violation itself");
+    report.violations[0].property = Property::S2;
+    assert!(shows(&report));
+    report.violations[0].at -= Duration::from_nanos(1);
+    assert!(!shows(&report));
 }
 
 #[test]

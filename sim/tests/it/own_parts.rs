@@ -451,6 +451,17 @@ fn canary_snapshot_index() {
     }
 }
 
+/// The events of a host that shows no roles.
+pub(crate) fn events_without_the_tap() -> String {
+    let testbed = combinations(&[Store::Own], &[Replication::Own], &[Tapping::None])
+        .into_iter()
+        .next()
+        .unwrap()
+        .testbed();
+    let scenario = scenario(&RESTART);
+    testbed.events(&scenario, &testbed.replay(&scenario))
+}
+
 #[test]
 fn evidence_names_what_ran() {
     let unmet = (9, "renew = { lease = 8, member = 1, answer = 'ok' }");

@@ -97,6 +97,7 @@ fn timeline_passes_browser_self_test() {
         ("stale-primary", stale_primary()),
         ("forgetful", forgetful()),
         ("unopened", unopened()),
+        ("without the tap", crate::own_parts::events_without_the_tap()),
         ("a deviation", with_lies("8s")),
         ("a deviation, and what came of it", with_lies("30s")),
     ];
@@ -174,6 +175,7 @@ fn canary_broken_timeline() {
         ("a key does nothing", page.replace("w: () => this.zoom(0.7),", "w: () => {},")),
         ("its text is pale", page.replace("--dim: #586270", "--dim: #909aa8")),
         ("no story is told", page.replace("  tellStory() {\n", "  tellStory() { return;\n")),
+        ("a role is guessed", page.replace("e.t, 'running')", "e.t, 'follower')")),
         ("it does not parse", page.replace("class View {", "class View {{")),
         (
             "its data is cut short",

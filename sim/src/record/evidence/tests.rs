@@ -1,6 +1,7 @@
 //! The selection, on traces that are written line by line.
 
 use lessor::LeaseId;
+use lessor_spec::{Clause, Deviation};
 
 use super::*;
 use crate::record::tag::Tag;
@@ -98,6 +99,23 @@ fn named_topic_is_shown_instead_of_heartbeats() {
     let member = Subject::Member(MemberId(2));
     assert_eq!(story.evidence(std::slice::from_ref(&member)), ["snapshot"]);
     assert_eq!(story.evidence(&[member, Subject::Topic(Topic::Timer)]), ["snapshot", "timer"]);
+}
+
+#[test]
+fn wrong_response_shows_the_rounds_of_its_member() {
+    let mut story = Story::default();
+    story.add(LEADER, Topic::ReadIndex, "round 1");
+    story.add(LEADER, Topic::ReadIndex, "round 2");
+    story.add(FOLLOWER, Topic::ReadIndex, "another member's round");
+    story.add(LEADER, Topic::Request, "request");
+    story.add(LEADER, Topic::Response, "response");
+    for (clause, rounds) in [(Clause::Answer, 2), (Clause::Waits, 2), (Clause::Proposal, 0)] {
+        let lease = LeaseId::new(7);
+        let deviation = Deviation { clause, expected: String::new(), came: String::new(), lease };
+        let shown =
+            story.evidence(&Failure::subjects_of(&Finding::from(&deviation).of(MemberId(1))));
+        assert_eq!(shown.iter().filter(|it| it.contains("round")).count(), rounds, "{shown:?}");
+    }
 }
 
 #[test]

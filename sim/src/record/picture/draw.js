@@ -186,6 +186,7 @@ class View {
       if (r.role === 'primary') { g.fillStyle = color(member.id); g.fillRect(x, y + 3, w, 17); this.label(`PRIMARY${r.term ? ' term ' + r.term : ''}`, x, w, y + 12, INK[member.id], `bold 11px ${FONT}`); }
       else if (r.role === 'leader') { g.fillStyle = this.hatched(color(member.id)); g.fillRect(x, y + 3, w, 17); this.label('leads, not promoted', x, w, y + 12); }
       else if (r.role === 'down') { g.fillStyle = this.c.down; g.fillRect(x, y + 9, w, 5); this.label('down', x, w, y + 5, this.c.dim, `10px ${FONT}`); }
+      else if (r.role === 'running') { g.fillStyle = this.c.follow; g.fillRect(x, y + 10, w, 3); }
       else { g.fillStyle = this.c.follow; g.fillRect(x, y + 7, w, 9); this.label(r.leader ? `follows ${r.leader}` : 'no leader', x, w, y + 12, this.c.dim, `10px ${FONT}`); }
     }
     member.bars.forEach((b, i) => this.bar(b, y + 23 + Math.min(i, 1) * 3, 12));

@@ -168,7 +168,7 @@ function take(model, e) {
     case 'process':
       member?.marks.push(e);
       if (['down', 'power-lost', 'stopped', 'failed'].includes(e.what)) band(model, open, e.m, e.t, 'down');
-      else if (e.what === 'opened') band(model, open, e.m, e.t, 'follower');
+      else if (e.what === 'opened') band(model, open, e.m, e.t, 'running');
       break;
     case 'clock': {
       const c = member;

@@ -11,6 +11,8 @@ function selftest(page, opened) {
   if (written) check(letters([model.header, ...model.events]) === Number(written), 'every line is as it was written');
   check(model.events.every((e) => !e.c || e.c < e.n), 'every cause is before its event');
   check(model.events[model.events.length - 1].hash === model.header.hash, 'the hash of the end is that of the header');
+  const isKnown = (member, r) => ['down', 'running'].includes(r.role) || member.events.some((e) => e.k === 'role' && e.t === r.from);
+  check([...model.members.values()].every((member) => member.roles.every((r) => isKnown(member, r))), 'every role was reported');
   // A run that was over at once has nothing to zoom into.
   const instant = model.end < 20000;
   press('0'); check(wide() >= model.end, '0 shows the whole run');
