@@ -9,9 +9,10 @@ use crate::record::fulfilment::{Checked, Share, Status};
 /// A duration in milliseconds for each seed.
 pub(crate) type Samples = BTreeMap<u64, u64>;
 
-/// The results of an `[[expect]]`, or of a step's `answer`.
+/// The results of an `[[expect]]`, of a step's `answer`, or of a test's invariant.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Answer {
+    /// The line in the file, or 0 for an invariant.
     pub(crate) line: usize,
     pub(crate) text: String,
     /// The number of seeds that met it.
@@ -82,7 +83,7 @@ pub(crate) struct Dependence {
 }
 
 impl Answer {
-    pub(super) fn count(&mut self, seed: u64, Checked { status, timing, lapses }: &Checked) {
+    pub(crate) fn count(&mut self, seed: u64, Checked { status, timing, lapses }: &Checked) {
         let reason = match status {
             Status::Met { caveat } => {
                 self.met += 1;

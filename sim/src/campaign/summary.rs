@@ -57,9 +57,10 @@ impl<T> Summary<'_, T> {
         Answer { line, text, met, missed, caveats, .. }: &Answer,
     ) -> String {
         let seeds = self.seeds;
+        let subject = if *line == 0 { text.clone() } else { format!("line {line}: {text}") };
         let mut result = match missed.len() {
-            0 => format!("line {line}: {text} was met in {met} of {seeds}"),
-            count => format!("line {line}: {text} was missed in {}", Share { count, of: seeds }),
+            0 => format!("{subject} was met in {met} of {seeds}"),
+            count => format!("{subject} was missed in {}", Share { count, of: seeds }),
         };
         if let unchecked @ 1.. = seeds.saturating_sub(met + missed.len()) {
             let _ = write!(result, ", and was not checked in {unchecked}");

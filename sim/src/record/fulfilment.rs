@@ -104,6 +104,12 @@ pub(crate) struct Checked {
     pub(crate) lapses: BTreeMap<String, Share>,
 }
 
+impl From<Status> for Checked {
+    fn from(status: Status) -> Self {
+        Self { status, timing: Timing::default(), lapses: BTreeMap::new() }
+    }
+}
+
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Status {
     Met { caveat: Option<String> },

@@ -264,6 +264,17 @@ impl Script {
         }
     }
 
+    /// When recovery can begin: at the ending, or else when the last step is over. A step that outlasts the run counts
+    /// with its start.
+    pub(crate) fn faults_end(&self) -> Duration {
+        let is_in_run = |at: &Duration| *at < self.duration;
+        let end = |step: &ScriptStep| {
+            step.length().map(|it| step.at.saturating_add(it)).filter(is_in_run).unwrap_or(step.at)
+        };
+        let ending = self.ending.as_ref().map(|ending| ending.at).filter(is_in_run);
+        ending.or_else(|| self.steps.iter().map(end).max()).unwrap_or_default()
+    }
+
     pub(crate) fn herd_of(&self, lease: LeaseId) -> Option<&ScriptHerd> {
         self.herds.iter().find(|herd| herd.has(lease))
     }

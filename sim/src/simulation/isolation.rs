@@ -29,6 +29,8 @@ struct Request {
     position: usize,
     name: String,
     scenario: String,
+    /// The positions of the steps, by which results name them. TOML does not keep these.
+    step_positions: Vec<Option<usize>>,
     job: Job,
     /// The exit code for each turn in which an earlier child called `exit`.
     exits: BTreeMap<u64, i32>,
@@ -64,8 +66,11 @@ impl Isolation {
             if request.position != self.position {
                 return Ok(());
             }
-            let scenario =
+            let mut scenario =
                 Script::from_toml(&request.name, &request.scenario).map_err(io::Error::other)?;
+            for (step, position) in scenario.steps.iter_mut().zip(request.step_positions) {
+                step.position = position;
+            }
             let outcome = executor.run(&scenario, &request.job, request.exits, None);
             fs::write(directory.join(RESPONSE), serde_json::to_vec(&outcome)?)?;
             std::process::exit(0)
@@ -124,6 +129,7 @@ impl Isolation {
             position: self.position,
             name: scenario.name.clone(),
             scenario: scenario.to_toml(),
+            step_positions: scenario.steps.iter().map(|step| step.position).collect(),
             job,
             exits: BTreeMap::new(),
         }

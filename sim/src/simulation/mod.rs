@@ -15,6 +15,7 @@ use self::isolation::Isolation;
 use self::job::Executor;
 use self::liveness::Denial;
 use self::runner::{Mode, Runner};
+use self::script::Invariant;
 use crate::generate::{Deployed, Plan};
 use crate::host::Testbed;
 use crate::host::app::server::{Behaviour, MachineProgram, Monitor, Program};
@@ -113,8 +114,12 @@ impl<S: Debug + Send + 'static> Simulation<S> {
     }
 
     /// Runs the steps and expectations of a scenario file on each seed, in place of the drawn faults, and prints the
-    /// summary of `fuzz FILE`. The file decides the members, their settings and the duration. A failing seed is saved
-    /// whole, because without its steps it would ask another question.
+    /// summary of `fuzz FILE`, with a line for each invariant. A failing seed is saved whole, because without its steps
+    /// it would ask another question.
+    ///
+    /// What a file of schema 9 leaves out comes from the test and its program: [`members`](Self::members),
+    /// [`config`](Self::config), [`duration`](Self::duration) as a minimum, and times that fit the program's start-up
+    /// and TTL. An older file decides all of these itself. The other settings apply to any file.
     ///
     /// The test also fails if an expectation is missed or never checked, or if a step never takes effect.
     pub fn script(self, script: Script) -> Self {
@@ -359,7 +364,7 @@ impl<S: Debug + Send + 'static> Simulation<S> {
         self.with_condition(name, When::Always, holds)
     }
 
-    /// Adds a condition that must hold at the end of each run, whose last third has no faults.
+    /// Adds a condition that must hold at the end of each run, whose last third has no drawn faults.
     pub fn finally(self, name: &str, holds: impl Fn(&S) -> bool + Send + Sync + 'static) -> Self {
         self.finally_with(name, move |state, _| holds(state))
     }
@@ -424,6 +429,12 @@ impl<S: Debug + Send + 'static> Simulation<S> {
                 When::Sometimes(is_reached) => Some((it.name.clone(), is_reached.clone())),
                 When::Always | When::AtTheEnd => None,
             }));
+        let invariants =
+            Vec::from_iter(application.conditions.iter().filter_map(|it| match it.when {
+                When::Always => Some(Invariant { name: it.name.clone(), is_final: false }),
+                When::AtTheEnd => Some(Invariant { name: it.name.clone(), is_final: true }),
+                When::Sometimes(_) => None,
+            }));
         let flags =
             is_exercised.iter().chain(situations.iter().map(|(_, flag)| flag)).cloned().collect();
         let executor =
@@ -471,7 +482,7 @@ impl<S: Debug + Send + 'static> Simulation<S> {
             situations,
             totals: std::sync::Mutex::default(),
         }
-        .run(self.script.as_ref())
+        .run(self.script.as_ref(), invariants)
     }
 
     fn with_condition(

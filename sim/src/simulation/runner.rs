@@ -11,10 +11,10 @@ use super::invocation::Invocation;
 use super::isolation::Isolation;
 use super::job::{Checks, Executor, Job, Outcome};
 use super::liveness::Denial;
-use super::script::Question;
+use super::script::{Invariant, Question};
 use crate::generate::{Deployed, Plan, Survey};
 use crate::model::harness::Record;
-use crate::scenario::Script;
+use crate::scenario::{Script, ScriptStep};
 use crate::world::Severity;
 
 pub(super) const CHECK: Job = Job::Check { until: None, checks: Checks::All };
@@ -90,12 +90,19 @@ impl Totals {
 }
 
 impl Runner {
-    pub(super) fn run(mut self, script: Option<&Script>) -> Result<(), Failure> {
+    pub(super) fn run(
+        mut self,
+        script: Option<&Script>,
+        invariants: Vec<Invariant>,
+    ) -> Result<(), Failure> {
         if let Some(script) = script {
-            self.ask(script).map_err(Failure::other)?;
+            self.ask(script, invariants)?;
         }
+        let has_seeds = !self.invocation.seeds.is_empty();
         if let Some(at) = self.invocation.breakpoint.take() {
-            self.survey()?;
+            if has_seeds {
+                self.survey()?;
+            }
             let scenario = match self.invocation.seeds.clone().next() {
                 Some(seed) => self.scenario(seed),
                 None => self.load(&self.invocation.files[0]).map_err(Failure::other)?,
@@ -104,8 +111,9 @@ impl Runner {
         }
         let mut failures = self.replay_files()?;
         let mut failed_baseline = None;
-        if failures.is_empty() || self.keeps_going {
+        if has_seeds && (failures.is_empty() || self.keeps_going) {
             self.survey()?;
+            self.check_fault_length();
             // The conditions of a test with a script may rely on its steps.
             failed_baseline = self.judge_baseline(&mut failures)?.filter(|_| script.is_none());
         }
@@ -120,8 +128,10 @@ impl Runner {
             self.question.as_ref().map_or(Ok(()), |it| it.conclude(self.invocation.replays_seed));
         Failure::combine(failures.into_iter().map(|(_, failure)| failure).collect())?;
         answered?;
-        self.check_static_connections()?;
-        self.check_vacuity()?;
+        if has_seeds {
+            self.check_static_connections()?;
+            self.check_vacuity()?;
+        }
         let Invocation { files, seeds, .. } = &self.invocation;
         let Totals { client_errors, hash, has_warned, unjudged, .. } = &*self.totals();
         if let Some((error, count)) = client_errors.iter().max_by_key(|(_, count)| **count) {
@@ -147,7 +157,7 @@ impl Runner {
         let mut failures = Vec::new();
         for file in &self.invocation.files {
             let scenario = self.load(file).map_err(Failure::other)?;
-            if scenario.steps.iter().any(|step| self.deployed.leaves_out(step)) {
+            if scenario.steps.iter().any(|step| self.leaves_out(step)) {
                 warn(&format!(
                     "{}: skipped, since the test leaves out one of its faults",
                     file.display()
@@ -163,12 +173,13 @@ impl Runner {
         Ok(failures)
     }
 
+    fn leaves_out(&self, step: &ScriptStep) -> bool {
+        self.deployed.leaves_out(step) && !self.question.iter().any(|it| it.has_kind_of(step))
+    }
+
     /// Fails a test that has passed vacuously.
     fn check_vacuity(&self) -> Result<(), Failure> {
         let seeds = &self.invocation.seeds;
-        if seeds.is_empty() {
-            return Ok(());
-        }
         if self.is_exercised.as_ref().is_some_and(|flag| !flag.load(Ordering::Relaxed)) {
             let why = "no client ever reached `state` or `call`, so the invariants prove nothing";
             let first = self.scenario(seeds.start);
@@ -190,14 +201,13 @@ impl Runner {
 
     /// Runs the survey, which finds the windows that the application reaches and how long its runs must be. The
     /// survey's verdict is ignored.
-    fn survey(&mut self) -> Result<(), Failure> {
-        if !matches!(self.mode, Mode::Application) || self.invocation.seeds.is_empty() {
+    pub(super) fn survey(&mut self) -> Result<(), Failure> {
+        if !matches!(self.mode, Mode::Application) || self.surveyed.is_some() {
             return Ok(());
         }
         self.surveyed = Some(self.run_survey(&self.deployed.survey().1)?);
-        let ttls = Vec::from_iter(self.windows().into_iter().flat_map(Survey::ttls));
-        let longest = ttls.iter().copied().rfind(|ttl| *ttl <= LONGEST_FOLLOWED_TTL);
-        let needed = Duration::from_secs((longest.unwrap_or_default() * TTLS_PER_RUN).as_secs());
+        let longest = self.followed_ttl().unwrap_or_default();
+        let needed = Duration::from_secs((longest * TTLS_PER_RUN).as_secs());
         if self.follows_ttls && needed > self.deployed.empty.duration {
             self.deployed.empty.duration = needed;
             // A client that keeps its connection in a static connects only in the first run.
@@ -206,7 +216,22 @@ impl Runner {
             again.summary.connected.extend(connected.into_iter().flatten());
             self.surveyed = Some(again);
         }
-        if let Some(shortest) = ttls.first().filter(|ttl| !self.deployed.outlasts(**ttl))
+        Ok(())
+    }
+
+    /// The TTLs that the clients ask for in the survey, in ascending order.
+    pub(super) fn ttls(&self) -> impl Iterator<Item = Duration> {
+        self.windows().into_iter().flat_map(Survey::ttls)
+    }
+
+    /// The TTL from which the length of a run derives.
+    pub(super) fn followed_ttl(&self) -> Option<Duration> {
+        self.ttls().filter(|ttl| *ttl <= LONGEST_FOLLOWED_TTL).max()
+    }
+
+    /// Warns if the drawn faults are too short for any lease to expire.
+    fn check_fault_length(&self) {
+        if let Some(shortest) = self.ttls().next().filter(|ttl| !self.deployed.outlasts(*ttl))
             && self.question.is_none()
         {
             let seconds = shortest.saturating_mul(TTLS_PER_RUN).as_secs();
@@ -216,7 +241,6 @@ impl Runner {
                 seconds.min(86_400)
             ));
         }
-        Ok(())
     }
 
     /// Runs a scenario, and records the windows that its clients reach.

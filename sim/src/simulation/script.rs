@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
 
 use super::failure::Failure;
 use super::job::Outcome;
@@ -9,13 +10,25 @@ use super::runner::{Mode, Runner};
 use crate::campaign::answers::Answer;
 use crate::campaign::results::FileResults;
 use crate::campaign::summary::Summary;
+use crate::generate::{Survey, kind_of};
 use crate::model::text::count;
-use crate::scenario::{Condition, PartName, Script};
+use crate::record::fulfilment::{Checked, Status};
+use crate::scenario::{Condition, Environment, PartName, Script, ScriptStep};
+
+/// The short form waits for several TTLs, so a longer one would make a seed take minutes.
+const LONGEST_ASSUMED_TTL: Duration = Duration::from_secs(600);
 
 /// The file that replaces the drawn faults, with its results and the number of its seeds.
 pub(super) struct Question {
     file: Script,
+    invariants: Vec<Invariant>,
+    /// The last of its expectations are the invariants.
     results: Mutex<FileResults<usize>>,
+}
+
+pub(super) struct Invariant {
+    pub(super) name: String,
+    pub(super) is_final: bool,
 }
 
 impl Question {
@@ -23,6 +36,26 @@ impl Question {
         let mut results = self.results();
         results.tally += 1;
         results.count(&self.file, outcome.seed, &outcome.results);
+        let title = outcome.property.as_ref().map(|(_, title)| title);
+        let violated = self.invariants.iter().position(|it| Some(&it.name) == title);
+        let first = results.expectations.len() - self.invariants.len();
+        for (number, Invariant { is_final, .. }) in self.invariants.iter().enumerate() {
+            // The final conditions are checked in order, up to the first that fails.
+            let is_reached = !is_final || violated.is_none_or(|it| number < it);
+            let status = if violated == Some(number) {
+                Status::Missed
+            } else if outcome.summary.is_complete && is_reached {
+                Status::Met { caveat: None }
+            } else {
+                Status::Skipped { why: "another failure had ended the run".to_owned() }
+            };
+            results.expectations[first + number].count(outcome.seed, &Checked::from(status));
+        }
+    }
+
+    /// Whether the file itself has a step of this kind, which `leave_out` does not remove.
+    pub(super) fn has_kind_of(&self, step: &ScriptStep) -> bool {
+        self.file.steps.iter().any(|it| kind_of(&it.action) == kind_of(&step.action))
     }
 
     /// Prints the summary, and returns it as a failure if it is vacuous. The replay of one seed is spared, because a step
@@ -52,24 +85,56 @@ impl Question {
 }
 
 impl Runner {
-    pub(super) fn ask(&mut self, file: &Script) -> Result<(), String> {
-        let name = &file.name;
-        let file = self.deployed.on_own_log(file).map_err(|why| format!("{name}: {why}"))?;
-        self.fit(file.drawn()).map_err(|why| format!("{name}: {why}"))?;
-        let mut notes = self.executor.testbed.notes(&file);
-        let of_test = &self.deployed.empty;
-        if file.members != of_test.members {
-            notes.push(format!(
-                "the file has members = {}, in place of the test's {}",
-                file.members, of_test.members
-            ));
+    pub(super) fn ask(&mut self, file: &Script, invariants: Vec<Invariant>) -> Result<(), Failure> {
+        if file.has_defaults() {
+            self.survey()?;
         }
-        if of_test.config.all.clone().with_hash_key(None) != lessor::Config::default() {
+        let name = &file.name;
+        let named = |why| Failure::other(format!("{name}: {why}"));
+        let file = file.in_environment(&self.environment());
+        let file = file.map_err(|error| Failure::other(error.to_string()))?;
+        let file = self.deployed.on_own_log(&file).map_err(named)?;
+        self.fit(file.drawn()).map_err(named)?;
+        let notes = [self.executor.testbed.notes(&file), self.replaced_settings(&file)].concat();
+        let mut results = FileResults::new(name.clone(), &file, notes);
+        results.expectations.extend(invariants.iter().map(|Invariant { name, .. }| Answer {
+            text: format!("invariant {name:?}"),
+            ..Answer::default()
+        }));
+        self.question = Some(Question { file, invariants, results: results.into() });
+        Ok(())
+    }
+
+    /// The test's settings and the program's pace, for the keys that a file of schema 9 leaves out.
+    fn environment(&self) -> Environment {
+        let of_test = &self.deployed.empty;
+        let config = of_test.config.all.clone().with_hash_key(None);
+        let shortest = self.ttls().next().map(|ttl| ttl.min(LONGEST_ASSUMED_TTL));
+        Environment {
+            members: of_test.members,
+            log: None,
+            config: Some(config).filter(|it| *it != lessor::Config::default()),
+            min_duration: if self.follows_ttls { Duration::ZERO } else { of_test.duration },
+            ttl: self.followed_ttl().or(shortest),
+            start_up: self.windows().map_or(Duration::ZERO, Survey::start_up),
+        }
+    }
+
+    /// Names the test's settings that the file overrides.
+    fn replaced_settings(&self, file: &Script) -> Vec<String> {
+        let Environment { members, config, min_duration, .. } = self.environment();
+        let mut notes = Vec::new();
+        if file.members != members {
+            let own = file.members;
+            notes.push(format!("the file has members = {own}, in place of the test's {members}"));
+        }
+        if config.is_some() && !file.has_defaults() {
             notes.push("the file's [config] replaces the test's `config`".to_owned());
         }
-        let results = FileResults::new(name.clone(), &file, notes).into();
-        self.question = Some(Question { file, results });
-        Ok(())
+        if file.duration < min_duration {
+            notes.push("the file's `duration` replaces the test's".to_owned());
+        }
+        notes
     }
 
     pub(super) fn scenario_of(&self, Question { file, .. }: &Question, seed: u64) -> Script {
@@ -78,9 +143,10 @@ impl Runner {
         scenario.name = format!("seed-{seed}");
         // A step need not take effect on every seed.
         scenario.may_miss = true;
-        scenario.duration += self.overtime;
         self.deployed.equip(&mut scenario);
-        self.with_overtime(scenario)
+        self.deployed.imitate(&mut scenario);
+        scenario.duration += self.overtime;
+        scenario
     }
 
     pub(super) fn load(&self, file: &Path) -> Result<Script, String> {
@@ -105,25 +171,45 @@ impl Runner {
                 "it names the client {name:?}, but the test has {clients:?}; edit or delete it"
             ));
         }
-        let of_belief = scenario
-            .expects
-            .iter()
-            .find(|it| matches!(it.condition, Condition::Lock(..) | Condition::Lapsed(_)));
-        if let Some(expect) = of_belief.filter(|_| self.deployed.has_servers) {
-            return Err(format!(
-                "line {}: `lock` and `lapsed` say what a client believes, which the traffic of etcd's client does not show. \
-                 Let the program record that with `Client::state`, and check it with an `invariant` or `finally`",
-                expect.line
-            ));
+        for expect in scenario.expects.iter().filter(|_| self.deployed.has_servers) {
+            if let Some(why) = why_unknown_of_etcd(&expect.condition) {
+                return Err(format!(
+                    "line {}: {why}. Let the program record that with `Client::state`, and check it with an `invariant` or `finally`",
+                    expect.line
+                ));
+            }
         }
         Ok(self.with_overtime(scenario))
     }
 
-    fn with_overtime(&self, mut scenario: Script) -> Script {
-        if let (Some(ending), Mode::Application) = (&scenario.ending, self.mode) {
-            // The test may have added overtime since the file was saved.
-            scenario.duration = scenario.duration.max(ending.at * 3 / 2 + self.overtime);
-        }
-        scenario
+    /// Gives a saved failure the overtime that the test may have added since.
+    fn with_overtime(&self, mut saved: Script) -> Script {
+        let asked = self.question.as_ref().map(|it| it.file.with_seed(saved.seed).drawn());
+        let duration = match (asked, &saved.ending, self.mode) {
+            (Some(asked), ..) if asked.ending == saved.ending => asked.duration,
+            // Drawn faults end after two thirds of a run.
+            (_, Some(ending), Mode::Application) => ending.at * 3 / 2,
+            _ => return saved,
+        };
+        saved.duration = saved.duration.max(duration + self.overtime);
+        saved
+    }
+}
+
+/// Says why a condition cannot be checked for a program on etcd's client.
+fn why_unknown_of_etcd(condition: &Condition) -> Option<&'static str> {
+    match condition {
+        Condition::Lock(..) | Condition::Lapsed(_) => Some(
+            "`lock` and `lapsed` say what a client believes, which the traffic of etcd's client does not show",
+        ),
+        Condition::Leases(_) | Condition::Items(..) | Condition::Holder(..) => Some(
+            "`leases`, `item` and `items` read the engine, which has a hidden lease and none of etcd's keys, so they \
+             cannot say what etcd's client would find",
+        ),
+        Condition::Present(..)
+        | Condition::Primary
+        | Condition::OtherPrimary
+        | Condition::Remaining { .. }
+        | Condition::Expired { .. } => None,
     }
 }

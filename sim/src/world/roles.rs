@@ -12,7 +12,7 @@ use crate::judge::bound::Promise;
 use crate::model::text;
 use crate::scenario::trigger::RoleFilter;
 use crate::scenario::variables::{Selector, Variables};
-use crate::scenario::{Ending, Fault, Instruction};
+use crate::scenario::{Ending, Fault, Instruction, Origin};
 
 /// How often the world looks for the first primary.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -114,6 +114,8 @@ impl World {
         self.note_role(format!("the scenario's times count from {}", text::moment(waited)));
         self.observers.fulfilment_mut().origin = waited;
         self.scenario.postpone(waited);
+        // The postponed times are absolute.
+        self.scenario.times_from = Origin::Start;
         self.steps = Steps::new(&self.scenario);
         self.plan_scenario();
         self.plan_finish();

@@ -152,6 +152,13 @@ impl Deployed {
         }
     }
 
+    /// Adds the behaviours of etcd that the seed of a user's file draws.
+    pub(crate) fn imitate(&self, file: &mut Script) {
+        let is_wanted = |it: &&Behaviour| !self.left_out.iter().any(|kind| kind == it.name);
+        let wanted = Vec::from_iter(self.behaviours.iter().filter(is_wanted).copied());
+        add_behaviours(file, &wanted, file.faults_end());
+    }
+
     /// Whether the runs are long enough for a fault that outlasts a lease with this TTL.
     pub(crate) fn outlasts(&self, ttl: Duration) -> bool {
         targeted::can_outlast(self.limits().until, ttl)

@@ -92,8 +92,8 @@ pub(super) fn add_behaviours(scenario: &mut Script, behaviours: &[Behaviour], un
             Occurrence::Often => draw.chance(75).then(|| step(Duration::ZERO, activity.once())),
             Occurrence::Transient => {
                 let at = draw.moment(until / 4);
-                let span = Some(Span(until - at));
-                draw.chance(50).then(|| step(at, activity.at(MemberId(1), span)))
+                let is_on = draw.chance(50) && at < until;
+                is_on.then(|| step(at, activity.at(MemberId(1), Some(Span(until - at)))))
             }
         }
     };

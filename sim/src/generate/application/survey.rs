@@ -19,6 +19,8 @@ pub(crate) struct Survey {
     handles_stop: bool,
     /// The TTLs of the leases that clients have requested.
     ttls: BTreeSet<Duration>,
+    /// When the first lease was requested, or the last client sent its first request if that is later.
+    started_at: Duration,
 }
 
 /// A window of one kind of call.
@@ -41,6 +43,7 @@ impl Survey {
             sites: Vec::new(),
             handles_stop: false,
             ttls: BTreeSet::new(),
+            started_at: Duration::ZERO,
         }
     }
 
@@ -61,6 +64,9 @@ impl Survey {
         window: ClientWindow,
         call: Option<&str>,
     ) {
+        if window == ClientWindow::Request && !self.has_seen(client, &[window]) {
+            self.started_at = now;
+        }
         let find = |sites: &[Site], call| {
             sites.iter().position(|it| (it.window, it.call.as_deref()) == (window, call))
         };
@@ -92,8 +98,16 @@ impl Survey {
         self.handles_stop = true;
     }
 
-    pub(crate) fn record_ttl(&mut self, ttl: Duration) {
+    pub(crate) fn record_ttl(&mut self, now: Duration, ttl: Duration) {
+        if self.ttls.is_empty() {
+            self.started_at = now;
+        }
         self.ttls.insert(ttl);
+    }
+
+    /// How long the clients take until they all use the cluster, in whole seconds.
+    pub(crate) fn start_up(&self) -> Duration {
+        Duration::from_secs(self.started_at.as_secs() + 1)
     }
 
     /// Returns the requested TTLs in ascending order.

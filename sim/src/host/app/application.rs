@@ -169,7 +169,7 @@ impl<S: Debug + Send + 'static> AnyApplication for Application<S> {
             }),
             finish: Box::new(move |shared| {
                 // A client may use the first half of the time after the faults to recover.
-                let faults_end = shared.world().faults_end();
+                let faults_end = shared.world().scenario().faults_end();
                 let since = faults_end + shared.now().saturating_sub(faults_end) / 2;
                 let is_faultless = shared.world().is_faultless();
                 let scope = Scope { since, is_faultless, losable: &losable };

@@ -23,10 +23,11 @@ impl RunStatus {
         self.0.now()
     }
 
-    /// The time at which all faults end, or have ended.
+    /// The time at which all faults end, or have ended. In a script without an `ending`, that is when its last step is
+    /// over, or has begun if it outlasts the run.
     #[must_use]
     pub fn faults_end(&self) -> Duration {
-        self.0.world().faults_end()
+        self.0.world().scenario().faults_end()
     }
 
     /// Whether the client is paused, and so cannot notice that it has lost a lease.

@@ -29,9 +29,8 @@ impl World {
         for (client, delay) in delays.into_iter().enumerate() {
             self.plan_client(delay, ClientDue::Start(client));
         }
-        match self.scenario.times_from {
-            Origin::Start => self.plan_finish(),
-            Origin::FirstPrimary => _ = self.clients.await_leader(),
+        if self.scenario.times_from == Origin::Start {
+            self.plan_finish();
         }
     }
 
@@ -143,11 +142,15 @@ impl World {
             + self.network.round_trips()
     }
 
+    /// A user's client waits until the scenario's times begin, so that the steps at 0 s precede its first connection.
+    fn delays_start(&self, client: usize) -> bool {
+        self.clients.are_of_user() && self.scenario.times_from == Origin::FirstPrimary
+            || self.clients.awaits_leader(client) && self.primary().is_none()
+    }
+
     pub(in crate::world) fn client_due(&mut self, due: ClientDue) {
         match due {
-            ClientDue::Start(client)
-                if self.clients.awaits_leader(client) && self.primary().is_none() =>
-            {
+            ClientDue::Start(client) if self.delays_start(client) => {
                 self.plan_client(LEADER_POLL_INTERVAL, ClientDue::Start(client));
             }
             ClientDue::Start(client) => {

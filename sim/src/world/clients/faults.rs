@@ -65,7 +65,7 @@ impl World {
     }
 
     pub(crate) fn client_asks_for_lease(&mut self, ttl: Duration) {
-        self.clients.survey(|survey| survey.record_ttl(ttl));
+        self.clients.survey(|survey| survey.record_ttl(self.now(), ttl));
     }
 
     /// A client has a handler for a graceful stop.

@@ -1,7 +1,6 @@
 //! What invariants and failure reports show of an application's clients.
 
 use std::sync::PoisonError;
-use std::time::Duration;
 
 use lessor::{Error, Item, LeaseId, LogIndex, RequestError, Response};
 
@@ -15,10 +14,6 @@ use crate::scenario::operation::Workload;
 use crate::world::World;
 
 impl World {
-    pub(crate) fn faults_end(&self) -> Duration {
-        self.scenario.ending.as_ref().map_or(self.scenario.duration, |ending| ending.at)
-    }
-
     /// Whether the scenario does nothing but start the clients.
     pub(crate) fn is_faultless(&self) -> bool {
         self.scenario

@@ -21,6 +21,7 @@ mod mistakes;
 mod reported;
 mod reports;
 mod runtime;
+mod script_settings;
 mod scripts;
 mod search;
 #[cfg(target_os = "linux")]

@@ -61,6 +61,27 @@ fn vacuous_file_fails() {
     }
 }
 
+/// The example in the guide of 0.1.8.
+#[test]
+fn released_guide_passes() {
+    let text = r#"
+        schema = 8
+        members = 3
+        duration = "16s"
+        step = [{ at = "5s..10s", client = { action = "kill", lasts = "1h" } }]
+        expect = [{ at = "16s", lock = "job", holder = "any" }]
+    "#;
+    Simulation::new(|| ())
+        .clients(["a", "b"], async |client| {
+            let session = Session::new(client.handle(), lessor::Ttl::from_secs(5)).await?;
+            let guard = Mutex::new(&session, "job")?.lock().await?;
+            Err(guard.lost().await.into())
+        })
+        .script(Script::from_toml("kill-the-holder", text).unwrap())
+        .seeds(0..20)
+        .run();
+}
+
 #[derive(Clone, Copy, PartialEq, Debug)]
 enum Kind {
     Herd,

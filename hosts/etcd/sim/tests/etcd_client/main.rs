@@ -16,6 +16,7 @@ mod holders;
 mod library;
 mod mistakes;
 mod on_etcd;
+mod outage;
 mod reports;
 mod scripts;
 mod warnings;

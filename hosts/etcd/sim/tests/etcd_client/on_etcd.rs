@@ -47,17 +47,23 @@ fn campaign_is_repeated_with_its_lease() {
 }
 
 fn pinging_watcher(interval: Duration) -> Simulation<Duration> {
-    etcd_simulation(Duration::default)
-        .client("watcher", async move |client| {
-            client.state(|started| *started = client.elapsed());
-            let options = ConnectOptions::new().with_keep_alive(interval, SECOND);
-            let options = options.with_keep_alive_while_idle(false);
-            let mut etcd = Client::connect(endpoints(&client), Some(options)).await?;
-            let mut watch = etcd.watch("config", None).await?;
-            while watch.message().await?.is_some() {}
-            Err("the watch has ended".into())
-        })
-        .finally_with("the watch lasts", |started, run| *started < run.faults_end() + 12 * SECOND)
+    with_pinging_watcher(etcd_simulation(Duration::default), interval)
+}
+
+pub(crate) fn with_pinging_watcher(
+    test: Simulation<Duration>,
+    interval: Duration,
+) -> Simulation<Duration> {
+    test.client("watcher", async move |client| {
+        client.state(|started| *started = client.elapsed());
+        let options = ConnectOptions::new().with_keep_alive(interval, SECOND);
+        let options = options.with_keep_alive_while_idle(false);
+        let mut etcd = Client::connect(endpoints(&client), Some(options)).await?;
+        let mut watch = etcd.watch("config", None).await?;
+        while watch.message().await?.is_some() {}
+        Err("the watch has ended".into())
+    })
+    .finally_with("the watch lasts", |started, run| *started < run.faults_end() + 12 * SECOND)
 }
 
 #[test]

@@ -1,8 +1,11 @@
-//! A scenario file on a program of etcd's client. The guide shows the first test.
+//! A scenario file on a program of etcd's client. The first test is that of the guide of 0.1.8.
 
 use std::time::Duration;
 
-use lessor_etcd_sim::{Script, Simulation, endpoints, etcd_simulation};
+use lessor_etcd_sim::{Script, Simulation, endpoints, etcd_simulation, simulation};
+
+use crate::mistakes::SECOND;
+use crate::on_etcd::with_pinging_watcher;
 
 const KILL_THE_HOLDER: &str = r#"
     schema = 8
@@ -42,13 +45,6 @@ fn standby_takes_over() {
 }
 
 #[test]
-fn guide_has_this_code() {
-    let guide = include_str!("../../../../../docs/simulate/etcd-programs.md");
-    let block = guide.split("```").find(|block| block.contains("KILL_THE_HOLDER")).unwrap();
-    assert!(include_str!("scripts.rs").contains(block.split_once("\n\n").unwrap().1));
-}
-
-#[test]
 fn standby_never_campaigns() {
     let directory = tempfile::tempdir().unwrap();
     let idle = election(Duration::from_secs(86_400)).seeds(0..1).regressions(directory.path());
@@ -56,10 +52,14 @@ fn standby_never_campaigns() {
 }
 
 #[test]
-fn beliefs_are_refused() {
+fn conditions_that_etcd_does_not_show_are_refused() {
     for (condition, is_refused) in [
         ("lapsed = 0", true),
         ("lock = 'x', holders_at_most = 1", true),
+        ("leases = 1", true),
+        ("item = 'leader', holder = 7", true),
+        ("lease = 7, items = ['leader']", true),
+        ("lease = 7, present = false", false),
         ("primary = 'any'", false),
     ] {
         let directory = tempfile::tempdir().unwrap();
@@ -72,5 +72,24 @@ fn beliefs_are_refused() {
                 result.as_ref().err().map(|it| it.to_string().contains("an `invariant`"));
             assert_eq!(points_to_invariants, is_refused.then_some(true), "{result:?}");
         }
+    }
+}
+
+#[test]
+fn behaviours_of_etcd_apply() {
+    let script = Script::from_toml("x", "schema = 9\nmembers = 1\nduration = '30s'").unwrap();
+    let on_etcd = || etcd_simulation(Duration::default);
+    for (test, interval, passes) in [
+        (on_etcd(), 1, false),
+        (on_etcd(), 6, true),
+        (on_etcd().leave_out(["ping-policy"]), 1, true),
+        (simulation(Duration::default), 1, true),
+    ] {
+        let directory = tempfile::tempdir().unwrap();
+        let test = with_pinging_watcher(test, interval * SECOND).script(script.clone());
+        let result = test.seeds(0..4).regressions(directory.path()).try_run();
+        let blames_pings =
+            result.as_ref().err().map(|it| it.to_string().contains("as in etcd, pings"));
+        assert_eq!(blames_pings, (!passes).then_some(true), "{result:?}");
     }
 }
