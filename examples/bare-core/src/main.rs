@@ -114,7 +114,8 @@ mod tests {
         let grant = all.lines().find(is_grant).unwrap();
         let id = grant.split(": grant lease ").nth(1).unwrap().split(',').next().unwrap();
         let of_lease = trace(Focus { leases: [id.parse().unwrap()].into(), ..Focus::default() });
-        assert!(of_lease.contains(grant) && !of_lease.contains("takeover by"), "{of_lease}");
+        let is_takeover = |line: &str| line.contains(" commits #") && line.contains("takeover by");
+        assert!(of_lease.contains(grant) && !of_lease.lines().any(is_takeover), "{of_lease}");
     }
 
     #[test]

@@ -427,7 +427,8 @@ const MAX_LINES: usize = 3;
 const LINKS: [&str; 5] = ["partition", "block", "delay", "noise", "heal"];
 const LEGEND: &str = "\
 P primary, L leader that is not promoted, . follower, - no known role, # down,
-~ a fault, ! found expired; G grant, R renew and so on: + ok, ? unknown, x rejected;
+~ a fault, ! found expired;
+G grant, R renew and so on: + ok, ? unknown, x rejected;
 ttl: tenths that remain, as the member or the client counts, _ none;
 replicas: how many members have the lease
 ";

@@ -402,10 +402,10 @@ fn invalid_expectations() {
 fn invalid_header() {
     let cases = [
         (
-            "schema = 9\nnew_field = 1",
-            "x.toml:1: the scenario has schema 9, but this version replays schemas 1 to 8; use the lessor-sim that it was written for",
+            "schema = 10\nnew_field = 1",
+            "x.toml:1: the scenario has schema 10, but this version replays schemas 1 to 9; use the lessor-sim that it was written for",
         ),
-        ("duration = \"1s\"", "x.toml:1: `schema` is missing; add it, for example schema = 8"),
+        ("duration = \"1s\"", "x.toml:1: `schema` is missing; add it, for example schema = 9"),
         ("schema = 1", "x.toml:1: `duration` is missing; add it, for example duration = \"60s\""),
         (
             "schema = 1\nmembers = 8\nduration = \"1s\"",
@@ -423,8 +423,8 @@ fn invalid_header() {
     for (text, expected) in cases {
         assert_eq!(refusal(text), expected);
     }
-    let other = Scenario::parse("x.toml", "schema = 9");
-    assert!(matches!(other, Err(ScenarioError::OtherSchema { found: 9, line: 1, .. })));
+    let other = Scenario::parse("x.toml", "schema = 10");
+    assert!(matches!(other, Err(ScenarioError::OtherSchema { found: 10, line: 1, .. })));
     let wrong = Scenario::parse("x.toml", "schema = ");
     assert!(matches!(wrong, Err(ScenarioError::Invalid { line: 1, .. })));
 }

@@ -88,9 +88,9 @@ fn invalid_scenario_exits_2() {
 
 #[test]
 fn unsupported_schema_rejected() {
-    let (code, message) = refused("schema = 9\n");
+    let (code, message) = refused("schema = 10\n");
     assert_eq!(code, 125);
-    assert!(message.contains("schema 9, but this version replays schemas 1 to 8"), "{message}");
+    assert!(message.contains("schema 10, but this version replays schemas 1 to 9"), "{message}");
 }
 
 #[test]

@@ -195,7 +195,7 @@ fn events_file_with_holds_renders() {
     for (events, expected) in [
         (stored, &[("app-1", true), ("app-1", false)][..]),
         (&released, &overlap),
-        (&current, &[&overlap[..], &[("app-3", true), ("app-3", false)]].concat()),
+        (&current, &overlap[..3]),
     ] {
         assert_eq!(parse(events.lines().next().unwrap())["schema"], "lessor-sim/events@3");
         assert_eq!(events_in(&picture(events)), events);

@@ -29,7 +29,8 @@ function selftest(page, opened) {
   check(document.documentElement.dataset.theme !== theme, 't changes the theme');
   view.paint(); check(drawn(view), 'something is drawn in the other theme'); press('t');
   page.search('kind:request'); check(page.rows.length === page.model.events.filter((e) => e.k === 'ask' || e.k === 'judge').length, 'kind: takes displayed names');
-  page.search('kind:role'); check(page.rows.every((e) => e.k === 'role' || e.k === 'judge') && page.rows.length > 0, 'kind: filters');
+  const isRole = (e) => e.k === 'role' || e.k === 'judge';
+  page.search('kind:role'); check(page.rows.every(isRole) && page.rows.length === model.events.filter(isRole).length, 'kind: filters');
   page.search(''); check(page.rows.length > 0, 'without a filter there are rows');
   const { hash } = location;
   history.replaceState(null, '', '#q=kind:role&messages=1&inside=1&theme=dark'); dispatchEvent(new Event('hashchange'));
