@@ -21,15 +21,18 @@ impl Script {
         // A saved failure replays one run, and asks no question.
         if !self.may_miss {
             notes.extend(self.describe_cut_fault());
-            if self
-                .expects
-                .iter()
-                .any(|it| matches!(it.condition, Condition::Lapsed(_) | Condition::Lock(..)))
-            {
+            let asks = |is_about: fn(&Condition) -> bool| {
+                self.expects.iter().any(|it| is_about(&it.condition))
+            };
+            let is_about_clients =
+                asks(|it| matches!(it, Condition::Lapsed(_) | Condition::Lock(..)));
+            if is_about_clients {
                 notes.extend(self.describe_spared_links());
                 notes.extend(self.describe_fixed_moment());
             }
-            notes.extend(self.describe_staying_leader());
+            if is_about_clients || asks(|it| *it == Condition::OtherPrimary) {
+                notes.extend(self.describe_staying_leader());
+            }
         }
         notes
     }
@@ -45,8 +48,8 @@ impl Script {
             step.variables.members.is_empty() && !step.action.clone().members_mut().is_empty()
         });
         notes.extend(numbered.map(|ScriptStep { line, .. }| {
-format!("{file}:{line}: on {log} any member may lead; if the role matters, write \"leader\" or \"follower\"")
-}));
+            format!("{file}:{line}: on {log} any member may lead; if the role matters, write \"leader\" or \"follower\"")
+        }));
         notes
     }
 
@@ -166,11 +169,7 @@ format!("{file}:{line}: on {log} any member may lead; if the role matters, write
                     Some(Selector::Name(_)) => false,
                 }
         };
-        let step = self
-            .highest()
-            .single_steps()
-            .find(hangs_leader)
-            .filter(|_| can_move && !self.expects.is_empty())?;
+        let step = self.highest().single_steps().find(hangs_leader).filter(|_| can_move)?;
         Some(format!(
             "the modelled leader stays despite the slow disk in line {}, but a real one hands over; use `fuzz --log raft`",
             step.line

@@ -120,6 +120,15 @@ fn skipped_on(log: &str) -> Vec<PathBuf> {
 }
 
 #[test]
+fn first_run_prints_no_note() {
+    let (code, text, errors) = crate::cli_usability::sim(&["run", "scenarios"]);
+    assert!(
+        code == 0 && !errors.contains("note:") && !errors.contains("warning"),
+        "{text}{errors}"
+    );
+}
+
+#[test]
 fn readme_shows_the_shipped_failover() {
     assert!(
         include_str!("../../../README.md")
@@ -200,9 +209,12 @@ fn comments_do_not_affect_trace() {
 fn documented_scenario_passes() {
     let text =
         std::fs::read_to_string(root().join("docs/reference/scenarios.md")).expect("it exists");
-    let (_, behind) = text.split_once("## A scenario\n\n```toml\n").expect("it has an example");
-    let (example, _) = behind.split_once("```").expect("the example ends");
-    assert_eq!(verdict_of(example), (Verdict::Clean, Vec::new()));
+    for heading in ["## The short form", "## A scenario"] {
+        let (_, section) = text.split_once(heading).expect("it has the section");
+        let (_, behind) = section.split_once("```toml\n").expect("it has an example");
+        let (example, _) = behind.split_once("```").expect("the example ends");
+        assert_eq!(verdict_of(example), (Verdict::Clean, Vec::new()));
+    }
 }
 
 /// Nothing observable may depend on the index's hash key, which a real host picks at random.
