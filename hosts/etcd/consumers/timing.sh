@@ -18,7 +18,7 @@ step_timing() {
     step_sessions
 }
 
-# From the leader's death to the next write, as in scenarios/failover.toml.
+# From the leader's death to the next write.
 time_failover() {
     local leader
     start_cluster "$1" 1 2 3
