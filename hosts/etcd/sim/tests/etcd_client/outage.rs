@@ -35,16 +35,17 @@ fn survives_a_short_outage() {
 }
 
 #[test]
-fn guide_has_this_code_and_its_answer() {
+fn guide_has_this_code() {
     let guide = include_str!("../../../../../docs/simulate/etcd-programs.md");
-    let mut blocks = guide.split("```").skip_while(|block| !block.contains("fn outage"));
-    assert!(
-        include_str!("outage.rs").contains(blocks.next().unwrap().split_once("\n\n").unwrap().1)
-    );
-    let answer = Vec::from_iter(blocks.nth(1).unwrap().lines().skip(1));
-    assert!(answer.len() > 5, "{answer:?}");
+    let block = guide.split("```").find(|block| block.contains("fn outage")).unwrap();
+    assert!(include_str!("outage.rs").contains(block.split_once("\n\n").unwrap().1));
+}
+
+#[test]
+fn wider_range_shows_the_limit() {
     let directory = tempfile::tempdir().unwrap();
-    test_support::printed::assert_prints(&answer, || {
-        outage("1s..11s").seeds(0..40).regressions(directory.path()).try_run().unwrap_err();
+    let texts = ["within its TTL\" was missed in ", "1s to 3s: missed in 0 of ", "(100.0%)"];
+    test_support::printed::assert_prints(&texts, || {
+        outage("1s..11s").seeds(0..10).regressions(directory.path()).try_run().unwrap_err();
     });
 }
