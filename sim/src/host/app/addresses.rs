@@ -1,7 +1,7 @@
 //! The host names, IP addresses and ports of the simulated machines.
 #![cfg_attr(
-    not(target_os = "linux"),
-    allow(dead_code, reason = "sockets are simulated only on Linux")
+    not(all(tokio_unstable, target_os = "linux")),
+    allow(dead_code, reason = "sockets are simulated only on Linux, with tokio")
 )]
 
 use std::collections::BTreeMap;

@@ -114,8 +114,8 @@ impl World {
     }
 
     #[cfg_attr(
-        not(target_os = "linux"),
-        allow(dead_code, reason = "signals are simulated only on Linux")
+        not(all(tokio_unstable, target_os = "linux")),
+        allow(dead_code, reason = "signals are simulated only on Linux, with tokio")
     )]
     pub(crate) fn catch_sigterm(&mut self) {
         self.clients.catch_sigterm = true;

@@ -141,8 +141,8 @@ impl Clients {
     }
 
     #[cfg_attr(
-        not(target_os = "linux"),
-        allow(dead_code, reason = "system calls are simulated only on Linux")
+        not(all(tokio_unstable, target_os = "linux")),
+        allow(dead_code, reason = "system calls are simulated only on Linux, with tokio")
     )]
     pub(crate) fn turns(&self) -> u64 {
         self.turns
