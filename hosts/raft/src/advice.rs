@@ -140,6 +140,10 @@ impl Advice {
             Self::Rejoin => "keep this member's files, and once `lessor-raft status` shows a leader there, add it with \
                 an empty store"
                 .into(),
+            Self::Resume if matches!(reader, Reader::Server(_)) => format!(
+                "run `lessor-raft resume {store}`. Set --initial-cluster-state existing for each member whose files you \
+                have moved, or they may found a second cluster"
+            ),
             Self::Resume => format!("run `lessor-raft resume {store}`"),
             Self::ReadCopy => format!("copy its files, give the copy other addresses, and {}", reader.force("", "COPY")),
             Self::Restore => format!("move the files away and run `lessor-raft restore BACKUP {store}`"),
@@ -192,7 +196,8 @@ mod tests {
             .advise_after("Or", Advice::Resume);
         assert_eq!(
             diagnosis.render(Reader::Server(Path::new("/it's"))),
-            r"no `a STORE`; none; restart this member. Or run `lessor-raft resume '/it'\''s'`"
+            "no `a STORE`; none; restart this member. Or run `lessor-raft resume '/it'\\''s'`. Set \
+             --initial-cluster-state existing for each member whose files you have moved, or they may found a second cluster"
         );
     }
 }

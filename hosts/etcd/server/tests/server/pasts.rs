@@ -74,7 +74,8 @@ async fn old_majority_stops_for_a_recovery_with_writes() {
     for server in &mut old {
         assert_refuses(server, "by a recovered one").await;
         let error = server.logged("`lessor-raft resume '/").await;
-        assert!(error.ends_with("/lessor.redb'`") && !error.contains("restore"), "{error}");
+        let advice = "/lessor.redb'`. Set --initial-cluster-state existing";
+        assert!(error.contains(advice) && !error.contains("restore"), "{error}");
     }
     forced.ready().await;
     assert_serve(&[forced], 60).await;
