@@ -24,6 +24,13 @@ async fn log_keeps_its_contract() {
 
 #[tokio::test(start_paused = true)]
 async fn suite_warns_of_a_lost_first_round() {
+    // The suite's warning bypasses the test harness, so a child process provokes it.
+    if std::env::var_os("CHILD").is_none() {
+        let mut child = Command::new(std::env::current_exe().unwrap());
+        let output = child.arg("suite_warns_of").env("CHILD", "1").output().unwrap();
+        let errors = String::from_utf8_lossy(&output.stderr);
+        return assert!(output.status.success() && errors.contains("warning: "), "{output:?}");
+    }
     assert!(warnings(EarlyRounds::Dropped, 0).await[0].contains("rule `confirm`"));
     assert_eq!(warnings(EarlyRounds::Queued, 0).await, [""; 0]);
 }

@@ -287,7 +287,11 @@ const LONG: &str = "schema = 1\nstore = \"journal\"\nduration = \"10d\"\n[[herd]
 #[test]
 fn second_ctrl_c_exits_immediately() {
     let (_directory, long) = file("long.toml", LONG);
-    let mut child = command(&["run", &long]).stderr(Stdio::piped()).spawn().expect("it runs");
+    let mut child = command(&["run", &long])
+        .stdout(Stdio::null())
+        .stderr(Stdio::piped())
+        .spawn()
+        .expect("it runs");
     let id = child.id().to_string();
     let interrupt = || {
         machine::signal("INT", &id);

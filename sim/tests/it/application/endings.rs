@@ -13,7 +13,9 @@ use lessor_sim::host::{Options, Testbed};
 use lessor_sim::record::report::Verdict;
 use lessor_sim::scenario::Scenario;
 use lessor_sim::{Client, ClientError, Simulation};
-use test_support::printed::{assert_clean, assert_prints, assert_prints_with};
+use test_support::printed::{
+    assert_clean, assert_prints, assert_prints_with, ran_with_warnings_captured,
+};
 use tokio::task::{LocalSet, spawn_local, yield_now};
 use tokio::time::sleep;
 
@@ -212,6 +214,9 @@ fn cancelled_replay_is_not_clean() {
 
 #[test]
 fn client_that_abandons_its_task_proves_nothing() {
+    if ran_with_warnings_captured() {
+        return;
+    }
     let directory = tempfile::tempdir().unwrap();
     let starting = |waits: bool| {
         let main = async move |client: Client<u32>| {

@@ -10,6 +10,7 @@ use http_body_util::BodyExt as _;
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use lessor_sim::Simulation;
+use test_support::printed::ran_with_warnings_captured;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::{sleep, timeout};
 
@@ -165,6 +166,9 @@ fn stream_faults() {
 
 #[test]
 fn hyper_over_streams() {
+    if ran_with_warnings_captured() {
+        return;
+    }
     let directory = tempfile::tempdir().unwrap();
     Simulation::new(Default::default)
         .client("server", async |client| {

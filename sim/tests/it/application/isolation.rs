@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use lessor_sim::{Client, ClientError, Failure, Simulation};
-use test_support::printed::assert_prints_with;
+use test_support::printed::{assert_prints_with, ran_with_warnings_captured};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::sleep;
 
@@ -29,6 +29,9 @@ async fn count(client: Client<u64>) -> Result<(), ClientError> {
 
 #[test]
 fn static_needs_a_process_per_seed() {
+    if ran_with_warnings_captured() {
+        return;
+    }
     let isolated =
         |it: Simulation<u64>| it.process_per_seed().sometimes("is first", |calls, _| *calls == 1);
     run(isolated, count).unwrap();
@@ -49,6 +52,9 @@ fn isolated_failure_is_shrunk_and_explained() {
 
 #[test]
 fn sigterm_reaches_its_handler() {
+    if ran_with_warnings_captured() {
+        return;
+    }
     let main = async |client: Client<u64>| {
         let mut terminated = signal(SignalKind::terminate())?;
         client.state(|stops| *stops += 2);

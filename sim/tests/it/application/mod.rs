@@ -9,6 +9,7 @@ use lessor::concurrency::{Mutex, Session};
 use lessor::{LogIndex, Ttl};
 use lessor_sim::scenario::Scenario;
 use lessor_sim::{Client, ClientError, Failure, Simulation};
+use test_support::printed::ran_with_warnings_captured;
 
 mod connections;
 #[cfg(target_os = "linux")]
@@ -88,6 +89,9 @@ fn replay<S: Debug + Send + 'static>(
 
 #[test]
 fn failure_is_shrunk_saved_and_replayed() {
+    if ran_with_warnings_captured() {
+        return;
+    }
     let directory = tempfile::Builder::new().prefix("it's ").tempdir().unwrap();
     let failure = ledger(directory.path(), false).try_run().unwrap_err();
     assert_eq!(failure.invariant(), Some("tokens never fall"), "{failure}");
@@ -167,6 +171,9 @@ fn client_faults_are_isolated() {
 
 #[test]
 fn nondeterminism_reports_first_difference() {
+    if ran_with_warnings_captured() {
+        return;
+    }
     static RUNS: AtomicU64 = AtomicU64::new(0);
     let text = failure_of(async |_| {
         tracing::info!(run = RUNS.fetch_add(1, Ordering::Relaxed));
@@ -177,6 +184,9 @@ fn nondeterminism_reports_first_difference() {
 
 #[test]
 fn misuse_errors_suggest_remedy() {
+    if ran_with_warnings_captured() {
+        return;
+    }
     let text = failure_of(async |_| Err("bad setting".into()));
     assert!(text.contains("prove nothing") && text.contains("bad setting"), "{text}");
     let text = failure_of(async |client| {

@@ -3,7 +3,7 @@
 use lessor::concurrency::{Mutex, Session};
 use lessor::driver::WatchEvent;
 use lessor_sim::Simulation;
-use test_support::printed::assert_prints_with;
+use test_support::printed::{assert_prints_with, ran_with_warnings_captured};
 use tokio::time::sleep;
 
 use super::{SECOND, replay};
@@ -101,6 +101,9 @@ fn conditions_see_paused_and_dead_clients() {
 
 #[test]
 fn situation_must_be_reached() {
+    if ran_with_warnings_captured() {
+        return;
+    }
     let directory = tempfile::tempdir().unwrap();
     let simulation = || {
         Simulation::new(|| 0)
@@ -152,4 +155,18 @@ fn most_seeds_start_clients_after_an_election() {
         .regressions(directory.path())
         .run();
     assert!((1..20).contains(&EARLY.load(Ordering::Relaxed)), "{EARLY:?}");
+}
+
+#[test]
+fn warning_shows_although_the_harness_captures_the_output() {
+    if std::env::var_os("CHILD").is_some() {
+        return Simulation::new(|| ()).client("idle", async |_| Ok(())).seeds(0..1).run();
+    }
+    let output = std::process::Command::new(std::env::current_exe().unwrap())
+        .args(["--exact", std::thread::current().name().unwrap()])
+        .env("CHILD", "1")
+        .output()
+        .unwrap();
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success() && errors.contains("never sends a request"), "{errors}");
 }

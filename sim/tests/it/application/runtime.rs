@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use lessor_sim::{Client, Simulation};
+use test_support::printed::ran_with_warnings_captured;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, sleep, timeout};
@@ -204,6 +205,9 @@ fn task_panic_can_be_allowed() {
 
 #[test]
 fn process_has_one_clock() {
+    if ran_with_warnings_captured() {
+        return;
+    }
     let main = async |client: Client<Duration>| loop {
         let executor = client.handle().executor();
         let start = Instant::now();
@@ -253,6 +257,9 @@ fn report_has_spans_and_filtered_logs() {
 #[test]
 #[cfg(target_os = "linux")]
 fn blocking_work_is_deterministic() {
+    if ran_with_warnings_captured() {
+        return;
+    }
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("file");
     std::fs::write(&file, "content").unwrap();
@@ -296,6 +303,9 @@ fn rand_0_8_is_seeded() {
 
 #[test]
 fn ready_tasks_run_in_varied_order() {
+    if ran_with_warnings_captured() {
+        return;
+    }
     let directory = tempfile::tempdir().unwrap();
     Simulation::new(Vec::new)
         .client("a", async |client| {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use lessor::concurrency::{Mutex, Session};
 use lessor_sim::scenario::Script;
 use lessor_sim::{Client, ClientError, Simulation};
-use test_support::printed::assert_prints_with;
+use test_support::printed::{assert_prints_with, ran_with_warnings_captured};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::timeout;
 
@@ -47,6 +47,9 @@ fn idle_standby_fails_and_is_replayed() {
 
 #[test]
 fn vacuous_file_fails() {
+    if ran_with_warnings_captured() {
+        return;
+    }
     let directory = tempfile::tempdir().unwrap();
     let idle = "step = [{ at = '3s', client = { action = 'partition', lasts = '1h' } }]";
     assert_prints_with(&[("LESSOR_SIM_SEEDS", "2..3")], &["took effect in 0 of 1"], || {

@@ -5,12 +5,16 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use lessor::concurrency::Session;
 use lessor_sim::Simulation;
+use test_support::printed::ran_with_warnings_captured;
 use tokio::time::sleep;
 
 use super::SECOND;
 
 #[test]
 fn faults_outlast_a_long_ttl() {
+    if ran_with_warnings_captured() {
+        return;
+    }
     let directory = tempfile::tempdir().unwrap();
     let simulation = |ttl: u32| {
         Simulation::new(|| false)
@@ -70,6 +74,9 @@ fn fragile(directory: &tempfile::TempDir) -> Simulation<(u32, bool)> {
 
 #[test]
 fn search_can_keep_going() {
+    if ran_with_warnings_captured() {
+        return;
+    }
     let directory = tempfile::tempdir().unwrap();
     assert!(fragile(&directory).try_run().unwrap_err().others().is_empty());
     let failure = fragile(&directory).keep_going().try_run().unwrap_err();
@@ -81,6 +88,9 @@ fn search_can_keep_going() {
 
 #[test]
 fn kinds_can_be_left_out() {
+    if ran_with_warnings_captured() {
+        return;
+    }
     let directory = tempfile::tempdir().unwrap();
     let text = fragile(&directory).leave_out(["client-kill"]).try_run().unwrap_err().to_string();
     assert!(text.contains("is on time") && text.contains("kinds:    client-pause\n"), "{text}");

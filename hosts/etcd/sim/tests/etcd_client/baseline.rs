@@ -4,7 +4,7 @@ use std::future::pending;
 
 use lessor_etcd_sim::{Client, Simulation, etcd_simulation};
 use lessor_sim::{ClientError, Failure};
-use test_support::printed::{assert_clean, assert_prints};
+use test_support::printed::{assert_clean, assert_prints, ran_with_warnings_captured};
 use tokio::time::{sleep, timeout};
 
 use crate::holders::{grant, put, renew};
@@ -81,6 +81,9 @@ fn client_never_reaches_the_cluster() {
 
 #[test]
 fn keeper_is_dropped() {
+    if ran_with_warnings_captured() {
+        return;
+    }
     #[derive(Clone, Copy, PartialEq)]
     enum Stream {
         None,

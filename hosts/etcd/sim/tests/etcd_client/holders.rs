@@ -9,7 +9,7 @@ use etcd_client::{
 };
 use lessor_etcd_sim::{Simulation, etcd_simulation};
 use lessor_sim::ClientError;
-use test_support::printed::{assert_clean, assert_prints};
+use test_support::printed::{assert_clean, assert_prints, ran_with_warnings_captured};
 use tokio::time::sleep;
 
 use crate::mistakes::{SECOND, etcd};
@@ -221,6 +221,9 @@ fn winner_has_an_expired_lease() {
 
 #[test]
 fn stream_is_open_without_renews() {
+    if ran_with_warnings_captured() {
+        return;
+    }
     #[derive(Clone, Copy, PartialEq)]
     enum Stream {
         None,
@@ -308,6 +311,9 @@ fn unlock_with_a_renew_in_flight() {
 
 #[test]
 fn gravest_kind_comes_first() {
+    if ran_with_warnings_captured() {
+        return;
+    }
     let directory = tempfile::tempdir().unwrap();
     let simulation = || {
         etcd_simulation(|| ()).client("a", async |client| {

@@ -6,7 +6,9 @@ use std::time::Duration;
 use etcd_client::{ConnectOptions, GetOptions, PutOptions, WatchOptions};
 use lessor_etcd_sim::{Client, Simulation, endpoints, etcd_simulation};
 use lessor_sim::{ClientError, Failure};
-use test_support::printed::{assert_clean, assert_prints, assert_prints_with};
+use test_support::printed::{
+    assert_clean, assert_prints, assert_prints_with, ran_with_warnings_captured,
+};
 use tokio::time::{sleep, timeout};
 
 use crate::holders::{grant, put_if_absent};
@@ -134,6 +136,9 @@ fn warning_fails_only_if_denied() {
 
 #[test]
 fn search_ends_soon_after_a_denied_warning() {
+    if ran_with_warnings_captured() {
+        return;
+    }
     assert_prints(&["warning: seed "], || {
         let directory = tempfile::tempdir().unwrap();
         let simulation = service(OnExpiry::GiveUp, u32::MAX)

@@ -9,6 +9,7 @@ use lessor_etcd::proto::etcdserverpb::{
 };
 use lessor_etcd_sim::{Channel, simulation};
 use prost::Message;
+use test_support::printed::ran_with_warnings_captured;
 use tokio::time::{sleep, timeout};
 use tonic::Status;
 use tonic::client::Grpc;
@@ -73,6 +74,9 @@ fn reads_see_acknowledged_writes() {
 
 #[test]
 fn failure_shows_rpcs_as_text() {
+    if ran_with_warnings_captured() {
+        return;
+    }
     let directory = tempfile::tempdir().unwrap();
     let failure = simulation(|| false)
         .client("a", async |client| {
