@@ -19,12 +19,13 @@ fix:
     cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
     cargo fmt --all
 
+# With `--package`, cargo would resolve other features, and compile the simulator again.
 # updates the trace snapshots and the list of each property's known bugs; review the diff before you commit it
 bless:
-    INSTA_UPDATE=always cargo test --package lessor-sim --test it
+    INSTA_UPDATE=always cargo test --workspace --test it -- scenarios:: bug_baselines::
     git status --short snapshots sim/src/judge
 
-# Separate from `bless`, because it needs the test build of the whole workspace.
+# Separate from `bless`, because it also builds the example with its bug.
 # updates the output in docs/tutorial.md; check that its text still describes it
 bless-tutorial:
     .ci/tutorial --bless
@@ -45,7 +46,8 @@ compare-builds seeds="1500":
         --config profile.release.package.lessor-sim.opt-level=2
     cargo sim determinism --seeds {{ seeds }} --against "${CARGO_TARGET_DIR:-target}/other/release/lessor-sim"
 
-# A failure prints the command that replays it. `filter` selects fuzzers by a part of their name, such as `peer`.
+# A failure prints the command that replays it. `filter` is a package, such as `lessor`, or a part of a fuzzer's
+# name, such as `peer`. Only a package spares the build of the simulator.
 # runs the fuzzer of each part on fresh seeds, for `seconds` each (docs/internals/testing.md)
 fuzz seconds="10" filter="":
     .ci/fuzz {{ quote(seconds) }} {{ quote(filter) }}
