@@ -21,16 +21,19 @@ impl Script {
         // A saved failure replays one run, and asks no question.
         if !self.may_miss {
             notes.extend(self.describe_cut_fault());
-            let asks = |is_about: fn(&Condition) -> bool| {
-                self.expects.iter().any(|it| is_about(&it.condition))
-            };
-            let is_about_clients =
-                asks(|it| matches!(it, Condition::Lapsed(_) | Condition::Lock(..)));
+            let is_about_clients = self
+                .expects
+                .iter()
+                .any(|it| matches!(it.condition, Condition::Lapsed(_) | Condition::Lock(..)));
+            let is_about_handover = self
+                .expects
+                .iter()
+                .any(|it| it.condition == Condition::OtherPrimary && it.member.is_some());
             if is_about_clients {
                 notes.extend(self.describe_spared_links());
                 notes.extend(self.describe_fixed_moment());
             }
-            if is_about_clients || asks(|it| *it == Condition::OtherPrimary) {
+            if is_about_clients || is_about_handover {
                 notes.extend(self.describe_staying_leader());
             }
         }

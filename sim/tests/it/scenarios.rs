@@ -103,15 +103,17 @@ fn index_is_complete() {
     }
 }
 
-/// The files that `fuzz` skips on a log. The shard is empty, so no seed runs.
-fn skipped_on(log: &str) -> Vec<PathBuf> {
+/// The JSON of a campaign over all scenarios. The shard is empty, so no seed runs.
+fn empty_campaign(options: &[&str]) -> serde_json::Value {
     let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_lessor-sim"));
-    command
-        .args(["fuzz", "--seeds", "1", "--shard", "2/2", "--json", "-", "--log", log])
-        .args(scenarios());
-    let campaign: serde_json::Value =
-        serde_json::from_slice(&command.output().unwrap().stdout).unwrap();
-    campaign["skipped"]
+    command.args(["fuzz", "--seeds", "1", "--shard", "2/2", "--json", "-"]);
+    let output = command.args(options).args(scenarios()).output().unwrap();
+    serde_json::from_slice(&output.stdout).unwrap()
+}
+
+/// The files that `fuzz` skips on a log.
+fn skipped_on(log: &str) -> Vec<PathBuf> {
+    empty_campaign(&["--log", log])["skipped"]
         .as_array()
         .unwrap()
         .iter()
@@ -119,13 +121,17 @@ fn skipped_on(log: &str) -> Vec<PathBuf> {
         .collect()
 }
 
+/// A note follows from a file's text, or from an expectation that could not have failed.
 #[test]
-fn first_run_prints_no_note() {
-    let (code, text, errors) = crate::cli_usability::sim(&["run", "scenarios"]);
-    assert!(
-        code == 0 && !errors.contains("note:") && !errors.contains("warning"),
-        "{text}{errors}"
-    );
+fn first_run_has_nothing_to_note() {
+    for file in empty_campaign(&[])["files"].as_array().unwrap() {
+        assert!(file["notes"].is_null(), "{}: {}", file["file"], file["notes"]);
+    }
+    for (_, report) in &*REPLAYS {
+        let lines = report.trace.lines().iter();
+        let caveats = Vec::from_iter(lines.filter(|it| it.words.ends_with("): as expected")));
+        assert!(caveats.is_empty(), "{}: {caveats:?}", report.name);
+    }
 }
 
 #[test]

@@ -64,7 +64,11 @@ fn modelled_leader_stays() {
     assert_note(
         body,
         "the modelled leader stays",
-        &[("'leader'", "'follower'"), ("log = { ", "log = { name = 'raft', ")],
+        &[
+            ("'leader'", "'follower'"),
+            ("log = { ", "log = { name = 'raft', "),
+            ("lapsed = 0", "primary = 'any'"),
+        ],
     );
 }
 
