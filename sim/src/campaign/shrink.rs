@@ -60,7 +60,7 @@ pub(crate) fn shrink_failure(
         let scenario = &scenario.drawn();
         let goal = Goal::new(testbed, scenario, goal, over);
         let fails = |candidate: &Script, cancelled: &_| {
-            goal.allows_times(scenario, candidate) && goal.fails(candidate, cancelled)
+            goal.keeps_steps(scenario, candidate) && goal.fails(candidate, cancelled)
         };
         let controls = goal.controls(scenario, over);
         let can_pass = |candidate: &Script, cancelled: &_| {

@@ -104,6 +104,15 @@ fn shrinking_keeps_the_times_of_a_missed_expectation() {
 }
 
 #[test]
+fn shrinking_keeps_the_kind_of_fault_of_a_missed_expectation() {
+    let text = "schema = 8\nmembers = 3\nduration = '4s'\nlog.election_timeout = '1s'\n\
+        step = [{ at = '2s', stop = { member = 1 } }]\nexpect = [{ at = '2.5s', primary = 1 }]";
+    let here = Directory::with(&[("a.toml", text)]);
+    here.sim("shrink a.toml --time 1h -o short.toml", 1);
+    assert!(here.read("short.toml").contains("stop = "), "{}", here.read("short.toml"));
+}
+
+#[test]
 fn shards_merge_to_the_whole() {
     let here =
         Directory::with(&[("a.toml", FAILOVER), ("b.toml", &FAILOVER.replace("3.5s", "7s"))]);

@@ -65,22 +65,24 @@ impl<'a> Goal<'a> {
         }
     }
 
-    /// A missed expectation keeps the times of its steps. At other times it could be missed for another reason, such as
-    /// a client that has not yet renewed.
-    pub(super) fn allows_times(&self, original: &Script, candidate: &Script) -> bool {
-        let is_unmoved = |step: &ScriptStep| {
+    /// A missed expectation keeps the kinds and times of its remaining steps. With others it could be missed for another
+    /// reason, such as a client that has not yet renewed.
+    pub(super) fn keeps_steps(&self, original: &Script, candidate: &Script) -> bool {
+        let is_kept = |step: &ScriptStep| {
             let before = original
                 .steps
                 .iter()
                 .find(|it| it.position.is_some() && it.position == step.position);
             before.is_none_or(|it| {
-                it.at == step.at && step.length().is_none_or(|own| Some(own) == it.length())
+                it.at == step.at
+                    && it.action.name() == step.action.name()
+                    && step.length().is_none_or(|own| Some(own) == it.length())
             })
         };
         let ending = |script: &Script| script.ending.as_ref().map(|it| it.at);
         self.miss().is_none()
             || candidate.times_from == original.times_from
-                && candidate.steps.iter().all(is_unmoved)
+                && candidate.steps.iter().all(is_kept)
                 && ending(candidate).is_none_or(|at| Some(at) == ending(original))
     }
 
