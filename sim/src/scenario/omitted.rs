@@ -113,6 +113,13 @@ impl Omitted {
             ("client", Some("clock-forward" | "clock-back")) => false,
             ("client", _) => self.insert(action, "lasts", time(LONGEST)),
             ("pause", _) => self.insert(action, "for", time(LONGEST)),
+            ("recipe", _) => {
+                let acquires = matches!(word(action, "op"), Some("lock" | "try-lock" | "campaign"));
+                if acquires && !action.contains_key("release") {
+                    self.insert(action, "hold", time(LONGEST));
+                }
+                false
+            }
             _ => false,
         }
     }

@@ -59,6 +59,16 @@ fn within_counts_from_the_last_step() {
 }
 
 #[test]
+fn lock_is_held_until_the_end() {
+    let text =
+        short("step = [{ recipe = { op = 'lock' } }]\nexpect = [{ lock = 'x', holder = 'app-1' }]");
+    clean(&text, 0);
+    for keys in ["'lock', hold = '0s'", "'lock', release = 'drop'"] {
+        assert_missed(&edited(&text, "'lock'", keys), "no client holds x");
+    }
+}
+
+#[test]
 fn time_that_could_precede_a_step_is_refused() {
     for (rest, message) in [
         ("]\nexpect = [{ at = '9s', lapsed = 0 }]", "x:3: `at` is a fixed time"),
