@@ -158,6 +158,7 @@ fn most_seeds_start_clients_after_an_election() {
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "this runs outside the simulation")]
 fn warning_shows_although_the_harness_captures_the_output() {
     if std::env::var_os("CHILD").is_some() {
         return Simulation::new(|| ()).client("idle", async |_| Ok(())).seeds(0..1).run();
