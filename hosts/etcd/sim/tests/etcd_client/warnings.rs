@@ -127,6 +127,9 @@ fn lost_key() {
 
 #[test]
 fn warning_fails_only_if_denied() {
+    if ran_with_warnings_captured() {
+        return;
+    }
     let gives_up = || service(OnExpiry::GiveUp, u32::MAX);
     assert_prints(&["(lost-key)", "passed with warnings: seeds"], || {
         replay(gives_up(), PAUSE).unwrap();
@@ -136,9 +139,6 @@ fn warning_fails_only_if_denied() {
 
 #[test]
 fn search_ends_soon_after_a_denied_warning() {
-    if ran_with_warnings_captured() {
-        return;
-    }
     assert_prints(&["warning: seed "], || {
         let directory = tempfile::tempdir().unwrap();
         let simulation = service(OnExpiry::GiveUp, u32::MAX)
