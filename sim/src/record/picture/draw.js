@@ -28,7 +28,11 @@ class View {
       const clients = [...new Set(holds.map((hold) => hold.e.by))].sort();
       lanes.push({ kind: 'lock', name: `lock ${lock}`, lock, holds, clients, height: 6 + HOLD_ROW * clients.length });
     }
-    for (const name of [...this.model.clients.keys()].sort()) lanes.push({ kind: 'client', name });
+    const { herds } = this.model.header;
+    const ofClients = [...this.model.clients.keys()].sort().map((name) => ({ kind: 'client', name }));
+    // A herd's many clients come last, or they would push the members off the screen.
+    const isOfHerd = (lane) => herds.some((herd) => lane.name.startsWith(`${herd.name}/`));
+    lanes.push(...ofClients.filter((lane) => !isOfHerd(lane)));
     for (const member of this.model.members.values()) {
       lanes.push({ kind: 'member', name: `member ${member.id}`, member });
       // Where the story, or else a power cut, makes it worth a look.
@@ -37,8 +41,8 @@ class View {
       if ((told || cut) && member.writings.some((of) => of.done.length)) lanes.push({ kind: 'disk', name: `disk of ${member.id}`, member });
     }
     for (const id of this.shownLeases) lanes.push({ kind: 'lease', name: leaseName(this.model.leases.get(id)), lease: this.model.leases.get(id) });
-    const { herds } = this.model.header;
     if (herds.length) lanes.push({ kind: 'herd', name: herds.length === 1 ? `herd ${herds[0].name}` : 'herds', herds });
+    lanes.push(...ofClients.filter(isOfHerd));
     let y = 4;
     for (const lane of lanes) { lane.height ??= HEIGHT[lane.kind]; lane.y = y; y += lane.height + 4; }
     this.lanes = lanes; this.height = y + 8;
