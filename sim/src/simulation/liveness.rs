@@ -78,7 +78,7 @@ impl Runner {
     }
 
     pub(super) fn wants(&self, kind: &str) -> bool {
-        !self.deployed.left_out.iter().any(|it| it == kind)
+        !self.deployed.leaves_out_kind(kind)
     }
 
     /// Returns the wanted warnings whose client does not recover when the run is extended by `LONGEST_RECOVERY`, the

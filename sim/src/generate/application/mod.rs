@@ -82,7 +82,11 @@ impl Deployed {
     }
 
     pub(crate) fn leaves_out(&self, step: &ScriptStep) -> bool {
-        kind_of(&step.action).is_some_and(|kind| self.left_out.iter().any(|it| it == kind))
+        kind_of(&step.action).is_some_and(|kind| self.leaves_out_kind(kind))
+    }
+
+    pub(crate) fn leaves_out_kind(&self, kind: &str) -> bool {
+        self.left_out.iter().any(|it| it == kind)
     }
 
     /// Generates a scenario that tests the members. It may have any fault, and may lower these knobs.
@@ -154,7 +158,7 @@ impl Deployed {
 
     /// Adds the behaviours of etcd that the seed of a user's file draws.
     pub(crate) fn imitate(&self, file: &mut Script) {
-        let is_wanted = |it: &&Behaviour| !self.left_out.iter().any(|kind| kind == it.name);
+        let is_wanted = |it: &&Behaviour| !self.leaves_out_kind(it.name);
         let wanted = Vec::from_iter(self.behaviours.iter().filter(is_wanted).copied());
         add_behaviours(file, &wanted, file.faults_end());
     }
