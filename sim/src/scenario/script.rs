@@ -279,7 +279,7 @@ impl Script {
         self.herds.iter().find(|herd| herd.has(lease))
     }
 
-    pub(super) fn steps_by_position(&self) -> BTreeMap<Option<usize>, &ScriptStep> {
+    pub(crate) fn steps_by_position(&self) -> BTreeMap<Option<usize>, &ScriptStep> {
         self.steps.iter().map(|step| (step.position, step)).collect()
     }
 

@@ -68,11 +68,9 @@ impl<'a> Goal<'a> {
     /// A missed expectation keeps the kinds and times of its remaining steps. With others it could be missed for another
     /// reason, such as a client that has not yet renewed.
     pub(super) fn keeps_steps(&self, original: &Script, candidate: &Script) -> bool {
+        let originals = original.steps_by_position();
         let is_kept = |step: &ScriptStep| {
-            let before = original
-                .steps
-                .iter()
-                .find(|it| it.position.is_some() && it.position == step.position);
+            let before = originals.get(&step.position).filter(|_| step.position.is_some());
             before.is_none_or(|it| {
                 it.at == step.at
                     && it.action.name() == step.action.name()
