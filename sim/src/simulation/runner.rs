@@ -206,7 +206,8 @@ impl Runner {
             return Ok(());
         }
         self.surveyed = Some(self.run_survey(&self.deployed.survey().1)?);
-        let longest = self.followed_ttl().unwrap_or_default();
+        let longest =
+            self.ttls().filter(|ttl| *ttl <= LONGEST_FOLLOWED_TTL).max().unwrap_or_default();
         let needed = Duration::from_secs((longest * TTLS_PER_RUN).as_secs());
         if self.follows_ttls && needed > self.deployed.empty.duration {
             self.deployed.empty.duration = needed;
@@ -222,11 +223,6 @@ impl Runner {
     /// The TTLs that the clients ask for in the survey, in ascending order.
     pub(super) fn ttls(&self) -> impl Iterator<Item = Duration> {
         self.windows().into_iter().flat_map(Survey::ttls)
-    }
-
-    /// The TTL from which the length of a run derives.
-    pub(super) fn followed_ttl(&self) -> Option<Duration> {
-        self.ttls().filter(|ttl| *ttl <= LONGEST_FOLLOWED_TTL).max()
     }
 
     /// Warns if the drawn faults are too short for any lease to expire.

@@ -13,7 +13,7 @@ use crate::campaign::summary::Summary;
 use crate::generate::{Survey, kind_of};
 use crate::model::text::count;
 use crate::record::fulfilment::{Checked, Status};
-use crate::scenario::{Condition, Environment, PartName, Script, ScriptStep};
+use crate::scenario::{Condition, Environment, PartName, Script, ScriptStep, Span};
 
 /// The short form waits for several TTLs, so a longer one would make a seed take minutes.
 const LONGEST_ASSUMED_TTL: Duration = Duration::from_secs(600);
@@ -95,7 +95,9 @@ impl Runner {
         let file = file.map_err(|error| Failure::other(error.to_string()))?;
         let file = self.deployed.on_own_log(&file).map_err(named)?;
         self.fit(file.drawn()).map_err(named)?;
-        let notes = [self.executor.testbed.notes(&file), self.replaced_settings(&file)].concat();
+        let mut notes = self.executor.testbed.notes(&file);
+        notes.extend(self.replaced_settings(&file));
+        notes.extend(self.describe_long_ttl(&file));
         let mut results = FileResults::new(name.clone(), &file, notes);
         results.expectations.extend(invariants.iter().map(|Invariant { name, .. }| Answer {
             text: format!("invariant {name:?}"),
@@ -109,13 +111,13 @@ impl Runner {
     fn environment(&self) -> Environment {
         let of_test = &self.deployed.empty;
         let config = of_test.config.all.clone().with_hash_key(None);
-        let shortest = self.ttls().next().map(|ttl| ttl.min(LONGEST_ASSUMED_TTL));
+        let longest = self.ttls().filter(|ttl| *ttl <= LONGEST_ASSUMED_TTL).max();
         Environment {
             members: of_test.members,
             log: None,
             config: Some(config).filter(|it| *it != lessor::Config::default()),
             min_duration: if self.follows_ttls { Duration::ZERO } else { of_test.duration },
-            ttl: self.followed_ttl().or(shortest),
+            ttl: longest.or(self.ttls().next().and(Some(LONGEST_ASSUMED_TTL))),
             start_up: self.windows().map_or(Duration::ZERO, Survey::start_up),
         }
     }
@@ -135,6 +137,14 @@ impl Runner {
             notes.push("the file's `duration` replaces the test's".to_owned());
         }
         notes
+    }
+
+    /// Says so if a lease of the program could outlast a run on a dead cluster.
+    fn describe_long_ttl(&self, file: &Script) -> Option<String> {
+        let ttl = Span(self.ttls().max().filter(|ttl| *ttl > file.duration)?);
+        Some(format!(
+            "the program's TTL of {ttl} can outlast the run; to let it expire, set a longer `duration`"
+        ))
     }
 
     pub(super) fn scenario_of(&self, Question { file, .. }: &Question, seed: u64) -> Script {

@@ -126,6 +126,34 @@ fn short_form_waits_for_the_program() {
     }
 }
 
+/// A second client, whose lease has a short TTL.
+fn beside_a_short_ttl(test: Simulation<bool>) -> Simulation<bool> {
+    test.client("other", async |client| {
+        client.handle().grant(None, 3 * SECOND).await?;
+        pending().await
+    })
+}
+
+#[test]
+fn short_form_waits_for_the_longest_ttl() {
+    let directory = tempfile::tempdir().unwrap();
+    let test = beside_a_short_ttl(holder(directory.path(), Duration::ZERO, 200 * SECOND));
+    assert_eq!(test.script(outage("")).try_run().unwrap_err().invariant(), Some("kept"));
+}
+
+#[test]
+fn ttl_that_outlasts_the_run_is_noted() {
+    let directory = tempfile::tempdir().unwrap();
+    let test = || {
+        beside_a_short_ttl(holder(directory.path(), Duration::ZERO, 720 * SECOND))
+            .script(outage(""))
+    };
+    assert_prints(&["note: the program's TTL of 720s can outlast the run"], || test().run());
+    assert_prints(&["1 seed\n  assumed: ", "\"kept\" was missed"], || {
+        test().duration(800 * SECOND).try_run().unwrap_err();
+    });
+}
+
 #[test]
 fn short_form_has_the_settings_of_the_test() {
     for (text, keys) in [
