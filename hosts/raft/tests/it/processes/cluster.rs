@@ -312,9 +312,17 @@ impl Process {
             .env(SPEC_VARIABLE, json!(spec).to_string())
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
             .kill_on_drop(true)
             .spawn()
             .unwrap();
+        // The harness captures `eprintln!`, so a member's errors show only if the test fails.
+        let mut errors = BufReader::new(child.stderr.take().unwrap()).lines();
+        tokio::spawn(async move {
+            while let Ok(Some(line)) = errors.next_line().await {
+                eprintln!("{line}");
+            }
+        });
         let mut input = child.stdin.take().unwrap();
         let output = child.stdout.take().unwrap();
         let (calls, mut queued) = mpsc::unbounded_channel::<(Op, oneshot::Sender<Value>)>();
