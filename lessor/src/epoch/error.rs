@@ -14,7 +14,7 @@ pub enum FormatError {
     Corrupt,
     /// The stored rows are not those that were saved with the header.
     RowsDiffer,
-    /// This member lacks a takeover that the others have applied, so it has lost state, or has another index offset.
+    /// This member lacks a takeover that the others have applied, so it has lost state, or gets other indexes.
     #[non_exhaustive]
     MissedTakeover {
         /// The index of that takeover.
@@ -45,11 +45,11 @@ impl fmt::Display for FormatError {
             ),
             Self::MissedTakeover { epoch } => write!(
                 f,
-                "a lease entry follows the takeover at index {epoch}, which this member's state lacks; check that it saves the leases even if their digest is unchanged, and has its peers' index offset. Then rebuild it from a peer's snapshot"
+                "a lease entry follows the takeover at index {epoch}, which this member's state lacks; check that it saves the leases even if their digest is unchanged, and passes the same indexes as its peers. Then rebuild it from a peer's snapshot"
             ),
             Self::IndexesRestarted { index, epoch } => write!(
                 f,
-                "a new lease entry has index {index}, but the restored leases have a takeover at index {epoch}, so the log's indexes have started again; restore the backup with an offset that is added to every index (docs/use/replicated-store.md#back-up-and-restore)"
+                "a new lease entry has index {index}, but the restored leases have a takeover at index {epoch}, so the log's indexes have started again; restore the backup again, converted by `lessor::epoch::for_new_log` (docs/use/replicated-store.md#back-up-and-restore)"
             ),
         }
     }

@@ -13,6 +13,11 @@ pub(super) const VERSION: u8 = 1;
 /// Generated IDs are far from those that clients choose, and exact as JSON numbers.
 pub(super) const FIRST_ID: u64 = 1 << 52;
 
+/// Where a sequence of generated IDs begins. 51 random bits leave room below 2^53.
+pub(super) fn first_id(random: u64) -> u64 {
+    FIRST_ID + (random >> 13)
+}
+
 /// The most bytes of an [`Output::Propose`](super::Output::Propose). As a JSON array of numbers, that is less than 1 MiB.
 // Each of a batch's three lists has at most 4,096 elements, of at most 18, 10 and 22 bytes.
 pub const MAX_ENTRY_BYTES: usize = 205_000;

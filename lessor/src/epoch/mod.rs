@@ -16,6 +16,7 @@ use core::mem::take;
 use core::time::Duration;
 
 use self::backoff::Backoff;
+pub use self::backup::for_new_log;
 use self::calls::Call;
 pub use self::changes::Changes;
 pub use self::description::{Description, describe};
@@ -32,6 +33,7 @@ use crate::{
 
 mod backlog;
 mod backoff;
+mod backup;
 mod calls;
 mod changes;
 mod description;
@@ -79,7 +81,7 @@ pub struct EpochLessor<C> {
     /// The changed rows, if the store is durable.
     writes: Option<Vec<Write>>,
     role: Role<C>,
-    /// The host's applied index, as far as it has reported it.
+    /// The host's applied index, as far as it has reported it since the last restore.
     applied: u64,
     takeovers: Backoff,
     outputs: VecDeque<Output<C>>,
@@ -89,7 +91,7 @@ pub struct EpochLessor<C> {
 #[derive(Debug)]
 pub enum Output<C> {
     /// Append these bytes to the log as one entry. Ignore a failure: the entry comes again if it is still needed. Skip
-    /// it if the same bytes are still pending in the log.
+    /// it if the log has accepted the same bytes, and they are still pending.
     Propose(Vec<u8>),
     /// Answer a caller. After [`RequestError::NotPrimary`], which names no leader, or [`RequestError::Unknown`], the
     /// client should retry at the leader.
@@ -123,7 +125,7 @@ enum Role<C> {
 
 impl<C> EpochLessor<C> {
     /// Creates a follower without leases. A proposal that is not applied is repeated after `election_timeout`, and
-    /// then after pauses that double, up to 2 s.
+    /// then after pauses that double, up to 2 s or that timeout, whichever is longer.
     ///
     /// **Draw `random` anew at each start of the process.** It tells this process's takeovers from all others, and
     /// lease IDs derive from it. Two processes with the same number could both be primary, or repeat an ID.
@@ -197,8 +199,8 @@ impl<C> EpochLessor<C> {
     /// Applies a committed entry that any member has [proposed](Output::Propose). Returns the keys of the leases that
     /// have ended, which the host must delete before it applies the next entry or sends a response.
     ///
-    /// `index` is the entry's position in the log. It must be the same at every member, and grow over the store's whole
-    /// life, so a store that restores a backup into a new log adds an offset.
+    /// `index` is the entry's position in the log. It must be the same at every member, and may start again only in a
+    /// store that is empty or has a backup from [`for_new_log`].
     ///
     /// # Errors
     ///
@@ -415,6 +417,7 @@ impl<C> EpochLessor<C> {
         self.demote(now);
         self.restored = state.epoch().map(|epoch| Restored { epoch, behind_since: None });
         self.state = state;
+        self.applied = 0;
         // After an older snapshot the log repeats this process's takeovers, whose epochs it must not resume.
         self.process = mix(self.process, 1);
         self.handle_timeout(now);

@@ -6,7 +6,7 @@ use core::mem::take;
 
 use super::backlog::Backlog;
 use super::calls::{Call, Calls};
-use super::format::{self, Batch, Entry, FIRST_ID, Write};
+use super::format::{self, Batch, Entry, Write};
 use super::lane::Lane;
 use super::{Output, Settings};
 use crate::knobs::EPOCH_BATCH;
@@ -38,20 +38,21 @@ pub(super) struct Primary<C> {
 
 impl<C> Primary<C> {
     pub(super) fn new(epoch: u64, process: u64, settings: Settings) -> Self {
+        let random = mix(process, epoch);
         Self {
             epoch,
             settings,
             calls: Calls::new(settings.request_timeout),
             writes: BTreeMap::new(),
             backlog: Backlog::default(),
-            // A stored counter would repeat its IDs after a wipe or a backup. 51 random bits leave room below 2^53.
-            last_id: FIRST_ID + (mix(process, epoch) >> 13),
+            // A stored counter would repeat its IDs after a wipe or a backup.
+            last_id: format::first_id(random),
             batches: Lane::default(),
             last_batch: 0,
             writers: Vec::new(),
             rounds: Lane::default(),
-            // With the epoch in its context, a round cannot get the response to one of an earlier primary.
-            last_context: u128::from(epoch) << 64,
+            // A round must not get the response to one of an earlier primary, whose epoch a new log can repeat.
+            last_context: u128::from(random) << 64,
             read_index: None,
         }
     }

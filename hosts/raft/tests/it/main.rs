@@ -1,6 +1,7 @@
 //! Clusters over TCP on loopback, in one process and in several.
 
 mod authentication;
+mod epoch_store;
 mod forwarding;
 mod group;
 mod log_contract;

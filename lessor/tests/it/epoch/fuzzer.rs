@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use lessor::epoch::{FormatError, Output};
+use lessor::epoch::{FormatError, Output, for_new_log};
 use lessor::knobs::{self, EPOCH_BATCH};
-use lessor::{Config, Instant, LeaseId, RequestError, Response, Ttl};
+use lessor::{Config, Instant, LeaseId, LeaseOrder, RequestError, Response, Ttl};
 use test_support::fuzz::{self, Fuzzer, Offers, when};
 
 use super::history::{Ask, History, MIN_TTL};
@@ -26,7 +26,10 @@ const FUZZER: Fuzzer = Fuzzer {
         "read index",
         "recovered rows",
         "backup",
-        "forgotten offset",
+        "converted backup",
+        "restore in a running process",
+        "unconverted backup",
+        "extended",
         "renew keeps its lease",
         "heavy load",
     ],
@@ -90,7 +93,7 @@ struct World {
     /// How many of the entries the cluster has only from its backup.
     restored: usize,
     next_index: u64,
-    offset: Offset,
+    recovery: Recovery,
     /// The witness's state after each number of entries.
     snapshots: Vec<Snapshot>,
     in_flight: Vec<(usize, Message)>,
@@ -98,13 +101,22 @@ struct World {
     history: History,
 }
 
-/// Whether the host adds an offset to the indexes of a restored cluster.
+/// How the host has fitted a backup to a new log.
 #[derive(Clone, Copy, PartialEq, Debug)]
-enum Offset {
-    Added,
+enum Recovery {
+    /// It has called `for_new_log`.
+    Converted,
+    /// It adds an offset to every index.
+    Offset,
     Forgotten,
-    /// It was forgotten, and a member has said so.
+    /// It has done neither, and a member has said so.
     Reported,
+}
+
+impl Recovery {
+    fn is_correct(self) -> bool {
+        matches!(self, Self::Converted | Self::Offset)
+    }
 }
 
 impl World {
@@ -112,7 +124,7 @@ impl World {
         knobs::set([(EPOCH_BATCH.name.into(), case.pick(&[1, 2, EPOCH_BATCH.default]))].into());
         let config = Config::default()
             .with_min_ttl(MIN_TTL)
-            .with_extend(Duration::ZERO)
+            .with_extend(Duration::from_millis(case.pick(&[0, 0, 700])))
             .with_retry_interval(Duration::from_millis(case.pick(&[100, 1_000])))
             .with_checkpoint_interval(Duration::from_millis(case.pick(&[300, 1_000_000])))
             .with_request_timeout(REQUEST_TIMEOUT);
@@ -125,7 +137,7 @@ impl World {
             log: Vec::new(),
             restored: 0,
             next_index: case.pick(&[0, 1_000]),
-            offset: Offset::Added,
+            recovery: Recovery::Converted,
             snapshots: vec![(None, Keys::new())],
             in_flight: Vec::new(),
             sent: Vec::new(),
@@ -197,10 +209,11 @@ impl World {
                 }
             }
             Step::Save(member) => self.members[member].save(),
-            Step::Wipe => self.restore(case, 0, Offset::Added),
+            Step::Wipe => self.restore(case, 0, Recovery::Converted),
             Step::Backup => {
-                let offset = case.pick(&[Offset::Added, Offset::Added, Offset::Forgotten]);
-                self.restore(case, case.index(self.snapshots.len()), offset);
+                let recovery =
+                    case.pick(&[Recovery::Converted, Recovery::Offset, Recovery::Forgotten]);
+                self.restore(case, case.index(self.snapshots.len()), recovery);
             }
             Step::Deliver => {
                 let message = self.in_flight.remove(case.index(self.in_flight.len()));
@@ -272,23 +285,33 @@ impl World {
         case.say(|| format!("  entry {} leaves {:?}", self.log.len(), snapshot.leases));
         case.reach("checkpoint", snapshot.leases.iter().any(|it| it.remaining.is_some()));
         assert_eq!(Keys::from_iter(snapshot.items), self.witness.keys, "the leased keys");
-        self.history.handle_commit(snapshot.leases.iter().map(|it| (it.id, it.ttl)).collect());
+        self.history.handle_commit(self.witness.ttls());
         self.snapshots.push(self.witness.snapshot());
         self.log.push(entry);
     }
 
     fn apply(&mut self, case: &Case, member: usize) {
         let member = &mut self.members[member];
+        let was_primary = member.leases.lessor().is_primary();
         let result = member.apply(case, self.now, &self.log[member.applied]);
+        let lessor = member.leases.lessor();
+        if lessor.is_primary() && !was_primary {
+            for lease in lessor.leases(LeaseOrder::Id, None, usize::MAX) {
+                let left = lease.record.remaining.unwrap_or(lease.record.ttl);
+                let expiry = self.now + self.config.extend + left.as_duration();
+                assert_eq!(lease.expiry, Some(expiry), "the expiry after a takeover");
+                case.reach("extended", !self.config.extend.is_zero());
+            }
+        }
         self.handle_result(case, result);
     }
 
     fn handle_result(&mut self, case: &Case, result: Result<(), FormatError>) {
         if let Err(error) = result {
-            let is_about_offset = matches!(error, FormatError::IndexesRestarted { .. });
-            assert!(is_about_offset && self.offset != Offset::Added, "{error}");
-            case.reach("forgotten offset", true);
-            self.offset = Offset::Reported;
+            let is_about_indexes = matches!(error, FormatError::IndexesRestarted { .. });
+            assert!(is_about_indexes && !self.recovery.is_correct(), "{error}");
+            case.reach("unconverted backup", true);
+            self.recovery = Recovery::Reported;
         }
     }
 
@@ -301,23 +324,49 @@ impl World {
     }
 
     /// Replaces the cluster by one with a new log, from the backup after `restored` entries.
-    fn restore(&mut self, case: &Case, restored: usize, offset: Offset) {
-        case.say(|| format!("  a new cluster from {restored} entries, offset {offset:?}"));
+    fn restore(&mut self, case: &Case, restored: usize, recovery: Recovery) {
+        case.say(|| format!("  a new cluster from {restored} entries, {recovery:?}"));
+        (0..MEMBERS).for_each(|member| self.hint(member, false));
+        self.drain(case);
         let highest = self.log.iter().map(|(index, _)| *index).max().unwrap_or_default();
-        self.next_index = if offset == Offset::Added && restored > 0 { highest + 1 } else { 0 };
-        self.offset = offset;
+        self.next_index = if recovery == Recovery::Offset { highest + 1 } else { 0 };
+        self.recovery = recovery;
         self.restored = restored;
         self.log.truncate(restored);
         self.snapshots.truncate(restored + 1);
         self.in_flight.clear();
-        self.sent.clear();
+        // The response to an old ReadIndex round may still reach a running process.
+        self.sent.retain(|(_, message)| matches!(message, Message::ReadIndex(..)));
         self.history.handle_restore(restored);
+        if recovery == Recovery::Converted {
+            self.convert_backup(case);
+        }
         for member in self.members.iter_mut().chain([&mut self.witness]) {
-            *member = Member::start(case, &self.config, case.one_in(2).then(Disk::default));
+            let keeps_running = case.one_in(2);
+            case.reach("restore in a running process", keeps_running);
+            if !keeps_running {
+                *member = Member::start(case, &self.config, case.one_in(2).then(Disk::default));
+            }
             member.install(self.now, restored, &self.snapshots[restored]);
             member.save();
         }
         case.reach("backup", !self.history.leases().is_empty());
+    }
+
+    /// The conversion changes the IDs of the leases, and nothing else about them or their keys.
+    fn convert_backup(&mut self, case: &Case) {
+        let backup = &mut self.snapshots[self.restored];
+        let witness = &mut self.witness;
+        witness.install(self.now, self.restored, backup);
+        let before = witness.leases_without_ids();
+        backup.0 = backup.0.as_deref().map(|bytes| for_new_log(bytes).unwrap());
+        witness.install(self.now, self.restored, backup);
+        assert_eq!(witness.leases_without_ids(), before, "the converted leases");
+        for (key, id) in &mut backup.1 {
+            *id = witness.leases.lessor().lease_of(key).unwrap();
+            case.reach("converted backup", true);
+        }
+        self.history.handle_conversion(witness.ttls());
     }
 
     fn settle(&mut self, case: &Case, member: usize) {
@@ -381,9 +430,9 @@ impl World {
         let leader = case.index(MEMBERS);
         case.say(|| format!("the faults end, and member {leader} leads"));
         (0..MEMBERS).for_each(|member| self.hint(member, member == leader));
-        self.run(case, leader, if self.offset == Offset::Added { 8 } else { 30 });
-        if self.offset == Offset::Reported {
-            self.restore(case, self.restored, Offset::Added);
+        self.run(case, leader, if self.recovery.is_correct() { 8 } else { 30 });
+        if self.recovery == Recovery::Reported {
+            self.restore(case, self.restored, Recovery::Converted);
             return self.finish(case);
         }
         assert!(self.members[leader].leases.lessor().is_primary(), "no primary, and no error");
@@ -395,11 +444,31 @@ impl World {
             assert!(matches!(call.result, Some(Ok(_))), "{call:?} fails without a fault");
             self.run(case, leader, 1);
         }
-        self.run(case, leader, 12);
+        self.renew_too_late(case, leader);
+        self.run(case, leader, 8);
         assert_eq!(self.history.leases(), &[].into(), "abandoned leases remain");
         let sent = self.sent.len();
         self.run(case, leader, 4);
         assert_eq!(self.sent.len(), sent, "an idle primary uses the log");
+    }
+
+    /// A client that starts to renew after its lease's expiry, and never stops, does not keep the lease.
+    fn renew_too_late(&mut self, case: &Case, leader: usize) {
+        let id = LeaseId::new(10).unwrap();
+        let ttl = self.unique_ttl(500);
+        self.call(case, leader, Ask::Grant(Some(id), ttl));
+        self.settle(case, leader);
+        assert!(self.history.leases().contains_key(&id));
+        if case.one_in(2) {
+            // With a batch in flight, the first renew arrives before the expiry can be proposed.
+            self.call(case, leader, Ask::Revoke(LeaseId::new(11).unwrap()));
+        }
+        self.tick(ttl.as_millis() + case.pick(&[0, 200]));
+        for _ in 0..4 {
+            self.call(case, leader, Ask::Renew(id));
+            self.run(case, leader, 1);
+            assert!(!self.history.leases().contains_key(&id), "late renews keep their lease");
+        }
     }
 
     fn run(&mut self, case: &Case, leader: usize, ticks: u32) {

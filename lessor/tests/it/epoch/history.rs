@@ -76,6 +76,15 @@ impl History {
         self.first_call = self.calls.len();
     }
 
+    /// The backup's leases have new IDs, which no client of an earlier cluster may hold.
+    pub(super) fn handle_conversion(&mut self, leases: Leases) {
+        let backup = self.states.pop().unwrap();
+        for id in leases.keys() {
+            assert!(!backup.contains_key(id) && !self.issued.contains(id), "ID {id} is not new");
+        }
+        self.states.push(leases);
+    }
+
     /// `applied` is the number of entries that the responding member has applied.
     pub(super) fn handle_response(
         &mut self,

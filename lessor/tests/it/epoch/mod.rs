@@ -6,6 +6,7 @@ use lessor::{Instant, LeaseId, Ttl};
 use self::alone::{Alone, SECOND, follower};
 
 mod alone;
+mod backups;
 mod formats;
 mod fuzzer;
 mod history;

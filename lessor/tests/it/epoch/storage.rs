@@ -62,7 +62,7 @@ fn backup_serves_in_a_new_log_with_an_offset() {
 }
 
 #[test]
-fn backup_without_an_offset_is_reported() {
+fn unconverted_backup_is_reported() {
     let mut alone = Alone::lead(restored(&backup(1_000).0, 8), 0);
     alone.pass(9 * SECOND);
     let error = alone.try_pass(SECOND).unwrap_err();
