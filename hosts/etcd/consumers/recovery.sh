@@ -14,7 +14,7 @@ step_recovery() {
     # `recovery_page` in hosts/raft/cli/tests runs all of these.
     rm "$page"/a-group-in-your-own-program-*
     # The first five are the life of one cluster.
-    for situation in lost_disk mistaken_force lost_majority lost_journal lost_cluster keys_of_etcd; do
+    for situation in lost_disk mistaken_force lost_majority lost_journal lost_cluster lock_holders keys_of_etcd; do
         "recover_$situation"
     done
     for block in "$page"/*.sh; do

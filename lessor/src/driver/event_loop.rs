@@ -453,7 +453,8 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
                     }
                 }
                 Output::Expired(batch) => {
-                    debug!(target: TARGET, leases = batch.leases.len(), "leases expired");
+                    let ids = &batch.leases[..batch.leases.len().min(LOGGED_IDS)];
+                    debug!(target: TARGET, leases = batch.leases.len(), ?ids, "leases expired");
                     #[cfg(feature = "metrics")]
                     self.metrics.missed(self.subscribers.lagging());
                     self.subscribers.publish(&batch);
@@ -748,3 +749,5 @@ type BackendJob<B> = Pin<Box<dyn Future<Output = Finished<B>> + Send + 'static>>
 
 /// The `tracing` target. Log filters name the public module, not this private one.
 const TARGET: &str = "lessor::driver";
+/// The most lease IDs in one log line. A batch of expiries can have hundreds.
+const LOGGED_IDS: usize = 100;

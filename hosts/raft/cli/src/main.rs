@@ -102,6 +102,7 @@ async fn run(command: Command) -> Result<ExitCode, Failure> {
                 store.display(),
                 index.0
             );
+            println!("{WAIT_FOR_HOLDERS}");
         }
         Command::Resume { store } => {
             if lessor_raft::resume(&store).map_err(Failure::input)? {
@@ -123,6 +124,7 @@ async fn run(command: Command) -> Result<ExitCode, Failure> {
             if salvage {
                 println!("{}: {left}", store.display());
             }
+            println!("{WAIT_FOR_HOLDERS}");
         }
     }
     Ok(ExitCode::SUCCESS)
@@ -150,6 +152,8 @@ fn or_now(min_index: Option<u64>) -> Result<LogIndex, Failure> {
     index.ok_or_else(|| Failure::input("the system clock is wrong; give --min-index"))
 }
 
+const WAIT_FOR_HOLDERS: &str = "before the first start, let no member serve for longer than the longest TTL that guards a lock, \
+    or a lost lock can have two holders (docs/operate/recovery.md#wait-for-lock-holders)";
 const SEE_STATUS: &str = "see `lessor-raft status`, then repeat this";
 
 async fn within<T>(

@@ -217,7 +217,7 @@ async fn fencing_tokens_increase_across_restores() {
         let before = leases.claim(lease, ["lock"]).await.unwrap();
         leases.stop().await.unwrap();
         fs::remove_file(path("1.redb")).unwrap();
-        site.run("restore copy 1.redb", 0).await;
+        assert!(site.run("restore copy 1.redb", 0).await.contains("before the first start"));
         leases = site.open(1, 1).await;
         grant(&leases).await;
         assert_eq!(leases.lease_of("lock").await, Ok(Some(lease)));

@@ -145,3 +145,19 @@ async fn only_debug_logs_have_spans() {
         assert_eq!(line.contains("member{"), has_span, "{line}");
     }
 }
+
+#[tokio::test]
+async fn debug_log_names_expired_leases() {
+    let mut server = Server::start("--log-level debug").await;
+    let mut ids = Vec::new();
+    for _ in 0..120 {
+        ids.push(served(async || server.client.grant(2).await).await.unwrap().to_string());
+    }
+    // The restart gives all leases one deadline, so they expire in one batch.
+    server.signal("KILL").await;
+    let line = server.spawn().logged("leases expired").await;
+    let count = line.split("leases=").nth(1).and_then(|rest| rest.split(' ').next());
+    let count: usize = count.unwrap().parse().unwrap();
+    let named = line.split(['[', ']', ',', ' ']).filter(|word| ids.iter().any(|id| id == word));
+    assert_eq!(named.count(), count.min(100), "{line}");
+}

@@ -11,6 +11,7 @@ mod environment;
 mod flags;
 mod imports;
 mod limits;
+mod lost_locks;
 mod native;
 mod operation;
 mod pasts;

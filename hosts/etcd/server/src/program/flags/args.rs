@@ -71,7 +71,7 @@ pub(crate) struct Args {
     /// Makes the first election wait for all members of --initial-cluster, so that a lost disk cannot lead to an empty cluster
     #[arg(long, env = "LESSOR_REQUIRE_ALL_FOUNDERS", value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value = "false", hide_default_value = true, action = Set, value_parser = BoolishValueParser::new())]
     pub(crate) require_all_founders: bool,
-    /// Makes this member's store a cluster of one, after the others are lost for good
+    /// Makes this member's store a cluster of one, after the others are lost for good. First keep all members stopped for longer than the longest TTL that guards a lock
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value = "false", hide_default_value = true, action = Set, value_parser = BoolishValueParser::new())]
     pub(crate) force_new_cluster: bool,
     /// With --force-new-cluster: accepts a missing or damaged journal, and loses the writes from the damage on
