@@ -74,7 +74,13 @@ impl FileTally {
         let log =
             PartName::new(&self.log).ok_or_else(|| format!("there is no log {:?}", self.log))?;
         let script = Script::from_toml(format!("{}.toml", self.name), &self.scenario)?;
-        Ok(testbed.with_defaults(&script)?.moved_to(&log)?)
+        let mut script = testbed.with_defaults(&script)?.moved_to(&log)?;
+        // A file that leaves nothing open is stored in another layout.
+        for (step, count) in script.steps.iter_mut().filter(|it| it.is_fallible()).zip(&self.steps)
+        {
+            step.line = count.line;
+        }
+        Ok(script)
     }
 
     pub(crate) fn verdict(&self) -> Verdict {

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::answers::{Answer, RangeValues, Samples};
 use crate::record::fulfilment::RunResults;
 use crate::scenario::ranges::Range;
-use crate::scenario::{Instruction, Script, ScriptExpect, ScriptStep};
+use crate::scenario::{Script, ScriptExpect, ScriptStep};
 
 /// `T` is what the caller counts besides.
 #[derive(Serialize, Deserialize)]
@@ -52,12 +52,12 @@ impl<T: Default> FileResults<T> {
         let write = script.step_writer();
         let step = |it: &ScriptStep| StepCount {
             line: it.line,
-            text: write(it),
+            text: write(it, false),
             effective: 0,
             reasons: BTreeSet::new(),
         };
         let answers = script.steps.iter().filter(|it| it.answer_id().is_some());
-        let answers = answers.map(|it| (it.line, write(it)));
+        let answers = answers.map(|it| (it.line, write(it, false)));
         let expects = script
             .expects
             .iter()
@@ -124,11 +124,9 @@ impl<T: Default> FileResults<T> {
     }
 }
 
-/// The steps that can fail to take effect. A request to a numbered member is always sent.
-fn fallible_steps(script: &Script) -> impl Iterator<Item = &ScriptStep> {
-    script.steps.iter().filter(|step| {
-        !matches!(step.action, Instruction::Request { .. }) || !step.variables.members.is_empty()
-    })
+/// The steps that have a [`StepCount`], in its order.
+pub(super) fn fallible_steps(script: &Script) -> impl Iterator<Item = &ScriptStep> {
+    script.steps.iter().filter(|step| step.is_fallible())
 }
 
 fn millis(time: Duration) -> u64 {

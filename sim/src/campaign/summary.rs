@@ -4,15 +4,16 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use super::answers::{Answer, Delays, Part, Samples};
-use super::results::{FileResults, StepCount};
+use super::results::{FileResults, StepCount, fallible_steps};
 use crate::model::text::count;
 use crate::record::fulfilment::Share;
+use crate::scenario::Script;
 
 pub(crate) struct Summary<'a, T> {
     pub(crate) file: &'a FileResults<T>,
     pub(crate) seeds: usize,
-    /// What the defaults have chosen for the keys that the file leaves out.
-    pub(crate) assumed: Option<String>,
+    /// The file, before any draw.
+    pub(crate) script: &'a Script,
     /// Names a run that has missed an expectation.
     pub(crate) example: &'a dyn Fn(&Answer) -> Option<String>,
 }
@@ -22,8 +23,11 @@ impl<T> Summary<'_, T> {
     pub(crate) fn text(&self, all: bool) -> String {
         let mut lines = self.steps(all);
         let fell_short = |it: &Answer| it.met < self.seeds || !it.caveats.is_empty();
-        for answer in self.file.expectations.iter().filter(|it| all || fell_short(it)) {
-            let _ = writeln!(lines, "  {}", self.result(answer));
+        for (number, answer) in self.file.expectations.iter().enumerate() {
+            if !all && !fell_short(answer) {
+                continue;
+            }
+            let _ = writeln!(lines, "  {}", self.result(number));
             for (sentence, _) in self.details(answer) {
                 let _ = writeln!(lines, "    {}", sentence.replace('\n', "\n      "));
             }
@@ -31,31 +35,57 @@ impl<T> Summary<'_, T> {
         lines
     }
 
+    /// The notes, what was simulated, and a line for each step.
     pub(crate) fn steps(&self, all: bool) -> String {
-        let seeds = self.seeds;
         let mut lines = String::from_iter(
             self.file.raised_ttl.iter().chain(&self.file.notes).map(|it| format!("  note: {it}\n")),
         );
-        let has_miss = self.file.expectations.iter().any(|it| !it.missed.is_empty());
-        if let Some(assumed) = self.assumed.as_ref().filter(|_| all || has_miss) {
-            let _ = writeln!(lines, "  assumed: {assumed}");
+        let is_full = all || self.file.expectations.iter().any(|it| !it.missed.is_empty());
+        let server = self.script.describe_server().filter(|_| !self.file.expectations.is_empty());
+        let setting = [
+            ("assumed", self.script.describe_defaults()),
+            ("predicts", server),
+            ("clients", self.file.clients.clone()),
+        ];
+        for (label, text) in setting.into_iter().filter(|_| is_full) {
+            lines.extend(text.map(|text| format!("  {label}: {text}\n")));
         }
-        if let Some(clients) = self.file.clients.as_ref().filter(|_| all || has_miss) {
-            let _ = writeln!(lines, "  clients: {clients}");
-        }
-        for StepCount { line, text, effective, reasons } in
-            self.file.steps.iter().filter(|it| all || it.effective < seeds)
-        {
-            let _ = writeln!(lines, "  line {line}: {text} took effect in {effective} of {seeds}");
-            lines.extend(reasons.iter().map(|why| format!("    no effect: {why}\n")));
+        let shows_schedule = is_full && self.script.derives_moments();
+        let moments = self.script.describe_moments();
+        let write = self.script.step_writer();
+        let mut counts = self.file.steps.iter();
+        for group in self.script.steps.chunk_by(|_, next| next.is_copy) {
+            let step = &group[0];
+            let moment = &moments[&step.position];
+            let as_written = || write(step, group.len() > 1);
+            if !step.is_fallible() {
+                let line = || format!("  line {}: {} is sent {moment}\n", step.line, as_written());
+                lines.extend(shows_schedule.then(line));
+                continue;
+            }
+            let counts = Vec::from_iter(counts.by_ref().take(group.len()));
+            let is_uniform = counts.windows(2).all(|it| it[0].effective == it[1].effective);
+            for count in counts.iter().take(if is_uniform { 1 } else { usize::MAX }) {
+                if all || shows_schedule || count.effective < self.seeds {
+                    let text = if is_uniform { &as_written() } else { &count.text };
+                    lines += &self.step(count, text, moment);
+                }
+            }
         }
         lines
     }
 
-    pub(crate) fn result(
-        &self,
-        Answer { line, text, met, missed, caveats, .. }: &Answer,
-    ) -> String {
+    fn step(&self, count: &StepCount, text: &str, moment: &str) -> String {
+        let StepCount { line, effective, reasons, .. } = count;
+        let seeds = self.seeds;
+        let reasons =
+            String::from_iter(reasons.iter().map(|why| format!("    no effect: {why}\n")));
+        format!("  line {line}: {text} took effect in {effective} of {seeds}, {moment}\n{reasons}")
+    }
+
+    /// The line of the expectation with this index.
+    pub(crate) fn result(&self, number: usize) -> String {
+        let Answer { line, text, met, missed, caveats, .. } = &self.file.expectations[number];
         let seeds = self.seeds;
         let subject = if *line == 0 { text.clone() } else { format!("line {line}: {text}") };
         let mut result = match missed.len() {
@@ -65,6 +95,10 @@ impl<T> Summary<'_, T> {
         if let unchecked @ 1.. = seeds.saturating_sub(met + missed.len()) {
             let _ = write!(result, ", and was not checked in {unchecked}");
         }
+        let answers = self.script.steps.iter().filter(|step| step.answer_id().is_some()).count();
+        let expect = number.checked_sub(answers).and_then(|it| self.script.expects.get(it));
+        let within = expect.and_then(|expect| self.script.describe_within(expect));
+        result.extend(within.map(|within| format!(", {within}")));
         result.extend(caveats.iter().map(|(caveat, seeds)| format!("; in {seeds}, {caveat}")));
         result
     }
@@ -73,21 +107,23 @@ impl<T> Summary<'_, T> {
     pub(crate) fn details<'a>(&'a self, answer: &'a Answer) -> Vec<(String, Option<&'a Samples>)> {
         let example = (self.example)(answer).map(|it| (format!("for example in {it}"), None));
         let mut details = Vec::from_iter(example);
+        let names = self.script.name_steps();
         for Delays { step, least_ms, median_ms, most_ms, slowest_seed, ms_by_seed } in
             &answer.became_true
         {
-            let Some(StepCount { line, .. }) = self.file.steps.get(*step) else { continue };
+            let Some(step) = fallible_steps(self.script).nth(*step) else { continue };
+            let name = &names[&step.position];
             let [least, median, most] = [*least_ms, *median_ms, *most_ms].map(seconds);
             let some = match ms_by_seed.len() {
                 seeds if seeds == self.seeds => String::new(),
                 seeds => format!(", in {}", count(seeds, "seed", "seeds")),
             };
             let sentence = format!(
-                "became true after the fault in line {line}{some}: least {least}, median {median}, most {most} (seed {slowest_seed})"
+                "became true after {name}{some}: least {least}, median {median}, most {most} (seed {slowest_seed})"
             );
             details.push((sentence, Some(ms_by_seed)));
         }
-        // The steps of one line, such as those for all members, may have the same times.
+        // The steps for all members share a name, and may have the same times.
         details.dedup_by(|one, other| one.0 == other.0);
         if let never @ 1.. = answer.still_false.len() {
             details.push((
@@ -107,10 +143,11 @@ impl<T> Summary<'_, T> {
         details
     }
 
-    /// The misses in each part of each range. A range in `at` only varies the schedule, so it is left out.
+    /// The misses in each part of each range. A range of fixed times only varies the schedule, so it is left out.
     fn by_range(&self, answer: &Answer) -> Vec<(String, Option<&Samples>)> {
         let mut details = Vec::new();
-        for range in self.file.ranges.iter().filter(|it| it.key.as_deref() != Some("at")) {
+        let ranges = self.file.ranges.iter().zip(self.script.ranges());
+        for (range, _) in ranges.filter(|(_, it)| it.key != "at" || it.is_gap) {
             let mut lines = format!("by {}:", range.text);
             for Part { ends_ms, missed, doubtful, lapsed } in answer.parts(range) {
                 let _ =
@@ -123,8 +160,11 @@ impl<T> Summary<'_, T> {
             details.push((lines, Some(&range.ms_by_seed)));
         }
         if !details.is_empty() && answer.met > 0 {
-            let advice = "a part's few seeds can hide a rare miss; to confirm a value, put it in place of its range, and run again";
-            details.push((advice.to_owned(), None));
+            let advice = [
+                "each interval had few seeds, so it may hide a rare failure; to confirm a value, put it in place of its range, and run again",
+                "leave a margin, because a real cluster can fail at a value that just passes here",
+            ];
+            details.extend(advice.map(|it| (it.to_owned(), None)));
         }
         details
     }

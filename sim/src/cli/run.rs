@@ -128,7 +128,7 @@ fn replay(tool: &Tool, args: &RunArgs, paths: &[PathBuf]) -> u8 {
     let summarized = target.leaves_stdout();
     let code = target.write_json(code, &document);
     if summarized {
-        print(&summary(tool, &scenarios, &replayed, wall));
+        print(&summary(tool, args, &scenarios, &replayed, wall));
     }
     if interrupt.is_requested() {
         let left = scenarios.len() - replayed.len();
@@ -196,6 +196,7 @@ fn command(tool: &Tool, replayed: &Replayed) -> String {
 
 fn summary(
     tool: &Tool,
+    args: &RunArgs,
     scenarios: &[(PathBuf, Script)],
     replayed: &[Replayed],
     wall: Duration,
@@ -266,6 +267,13 @@ fn summary(
         .collect();
     if tool.verbose {
         let _ = writeln!(text, "\nchecks: {}", judgements.join(", "));
+    }
+    if let ([(path, script)], Verdict::Clean) = (scenarios, worst)
+        && args.paths.contains(path)
+        && script.depends_on_draw()
+    {
+        let command = format!("{} fuzz {}", tool.called.command, quote_path(path));
+        text += &to_paste("this was one draw of the file's times; to try many", &command);
     }
     format!("{text}\n{verdict}")
 }

@@ -143,7 +143,7 @@ impl Scenario {
         .then_some(1);
         let lines = steps.map(|it| it.line).chain(expects.map(|it| it.line));
         let Some(line) = lines.min().or(of_file) else { return Ok(script.into()) };
-        let message = "a `Scenario` has no fields for what schemas 6 to 9 add, such as roles, ranges and `lock`; load \
+        let message = "a `Scenario` has no fields for what schemas 6 to 10 add, such as roles, ranges and `lock`; load \
                        the file with `Script::from_file`, and run it with `Testbed::replay_script`";
         Err(ScenarioError::Invalid { path: path.to_owned(), line, message: message.to_owned() })
     }

@@ -230,7 +230,7 @@ impl Testbed {
         Err(format!("{name}: it has {members} {noun}, but the host \"{host}\" {limit}").into())
     }
 
-    /// Gives a file of schema 9 the members and the log that its host can use, unless it states them.
+    /// Gives a file in the short form the members and the log that its host can use, unless it states them.
     pub(crate) fn with_defaults(&self, file: &Script) -> Result<Script, ScenarioError> {
         // Validation reports an unknown host.
         let Some(host) = self.hosts.get(&file.host) else { return Ok(file.clone()) };

@@ -68,6 +68,8 @@ pub struct Oracle {
     /// When the cluster was last restored from a backup.
     restored_at: Duration,
     agreed: State,
+    /// The latest committed state that a store has lost in a restart. Its member's log replays it later.
+    rolled_back: State,
     members: BTreeMap<MemberId, MemberModel>,
     /// When each lease first appeared in an expired batch.
     expired: BTreeMap<LeaseId, Duration>,
@@ -103,6 +105,7 @@ impl Oracle {
             parts: Parts::BUILT_IN,
             restored_at: Duration::ZERO,
             agreed: State::default(),
+            rolled_back: State::default(),
             members: BTreeMap::new(),
             expired: BTreeMap::new(),
             deviated: None,
@@ -392,6 +395,7 @@ impl Oracle {
         self.restored_at = now;
         self.log.clear();
         self.agreed = State::default();
+        self.rolled_back = State::default();
         self.members.clear();
         self.check_fact(now, NO_MEMBER, Instant::ZERO, &Fact::BeganAnew);
         for entry in entries {

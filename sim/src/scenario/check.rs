@@ -1,6 +1,6 @@
 //! Converts a parsed file to a scenario, and validates what the file's types cannot express.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
@@ -17,6 +17,7 @@ use super::deployment::Settings;
 use super::error::sentence;
 use super::fault::unknown_member;
 use super::file::{self, Ask, File};
+use super::moments::Wait;
 use super::omitted::Omitted;
 use super::operation::Operation;
 use super::ranges::{self, Ranges};
@@ -38,10 +39,14 @@ pub(super) fn parse(
     text: &str,
     environment: &Environment,
 ) -> Result<Script, ScenarioError> {
-    let Parsed { mut script, ranges, omitted, ending_line } =
+    let Parsed { mut script, ranges, omitted, mut waits, ending_line } =
         parse_with(path, text, environment, &mut |it| it.least)?;
     if !ranges.is_empty() || omitted.any {
-        let highest = parse_with(path, text, environment, &mut |it| it.most)?.script;
+        let highest = parse_with(path, text, environment, &mut |it| it.most)?;
+        for (position, wait) in &mut waits {
+            *wait = wait.up_to(highest.waits[position], !ranges.is_empty());
+        }
+        let highest = highest.script;
         // Each rule between durations bounds some by another key's, as `duration` bounds `at`. So these draws are
         // the worst cases.
         for key in BTreeSet::from_iter(ranges.iter().map(|it| &it.key)) {
@@ -51,7 +56,8 @@ pub(super) fn parse(
         }
         let environment = environment.clone();
         script.ranges = Some(
-            Ranges { text: text.to_owned(), all: ranges, highest, omitted, environment }.into(),
+            Ranges { text: text.to_owned(), all: ranges, highest, omitted, waits, environment }
+                .into(),
         );
     }
     changes_of_the_group(&script)
@@ -69,6 +75,7 @@ pub(super) struct Parsed {
     pub(super) script: Script,
     ranges: Vec<ranges::Range>,
     omitted: Omitted,
+    waits: BTreeMap<Option<usize>, Wait>,
     ending_line: usize,
 }
 
@@ -98,7 +105,7 @@ pub(super) fn parse_with(
     let mut document = DeTable::parse(text).map_err(syntax)?;
     let ranges = ranges::substitute(document.get_mut(), &line, choose).map_err(diagnostic)?;
     let omitted = match found {
-        9.. => Omitted::find(document.get_mut(), environment.members).map_err(diagnostic)?,
+        9.. => Omitted::find(document.get_mut(), found, environment.members).map_err(diagnostic)?,
         _ => Omitted::default(),
     };
     let extracted = notation::extract(document.get_mut()).map_err(diagnostic)?;
@@ -156,10 +163,12 @@ pub(super) fn parse_with(
     // serde also takes an array for a table, which has no variables.
     let mut of_steps = extracted.steps.into_iter();
     let mut faults = Vec::new();
+    let mut last_location = None;
     for step in file.step {
         let (variables, downtime) = of_steps.next().unwrap_or_default();
         let location = step.span();
         let line = line(location.start);
+        let is_copy = last_location.replace(location.clone()) == Some(location.clone());
         let (at, action, named) = checker.step(step.into_inner(), location).map_err(diagnostic)?;
         faults.extend(action.fault().map(|fault| (fault.clone(), named.clone())));
         if action.is_host_command() && !scenario.carries_out_commands() {
@@ -168,7 +177,15 @@ pub(super) fn parse_with(
             return Err(diagnostic(self::diagnostic(named, message)));
         }
         let position = Some(scenario.steps.len());
-        scenario.steps.push(ScriptStep { position, at, line, action, variables, downtime });
+        scenario.steps.push(ScriptStep {
+            position,
+            at,
+            line,
+            is_copy,
+            action,
+            variables,
+            downtime,
+        });
     }
     scenario.steps.sort_by_key(|step| step.at);
     scenario.take_settings_from_steps();
@@ -187,11 +204,12 @@ pub(super) fn parse_with(
     if found < 7 {
         scenario.drop_ignored_ttls();
     }
+    let mut waits = BTreeMap::new();
     if omitted.any {
         let filled = scenario.fill_times(&omitted, environment, choose);
-        filled.map_err(|message| invalid(line(file.duration.span().start), message))?;
+        waits = filled.map_err(|message| invalid(line(file.duration.span().start), message))?;
     }
-    Ok(Parsed { script: scenario, ranges, omitted, ending_line })
+    Ok(Parsed { script: scenario, ranges, omitted, waits, ending_line })
 }
 
 /// Refuses the first fault that is impossible on this log. Each comes with its location.

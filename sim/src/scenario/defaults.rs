@@ -1,17 +1,22 @@
-//! Designs the experiment for a file of schema 9: its log, the moments of its steps, its length and its checks. This
-//! follows the draw of the file's ranges, so that each seed's times fit its TTLs.
+//! Designs the experiment for a file in the short form: its log, the [moments](super::moments) of its steps, its length
+//! and its checks. This follows the draw of the file's ranges, so that each seed's times fit its TTLs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
 use lessor::{Config, Request};
 
 use super::capability::check_raft_election_timeout;
+use super::moments::{Schedule, Wait};
 use super::omitted::{CheckTime, Omitted};
 use super::ranges::Range;
 use super::recipe::DEFAULT_TTL;
-use super::{Condition, Instruction, LONGEST, PartName, ScenarioError, Script, Span, check};
+use super::span::between;
+use super::{
+    Condition, Instruction, LONGEST, LockHolders, PartName, ScenarioError, Script, ScriptStep,
+    Span, check,
+};
 
 /// What the defaults need to know of the testbed or the program that runs a file.
 #[derive(Clone, Debug)]
@@ -43,6 +48,8 @@ impl Default for Environment {
 
 /// A lookup is a request, so one at the very end would get no response.
 const LOOKUP_TIME: Duration = Duration::from_secs(1);
+/// A run does not wait for a longer `hold`, because each seed would take many times as long.
+pub(super) const LONGEST_AWAITED_HOLD: Duration = Duration::from_secs(600);
 
 impl Script {
     /// Whether the file leaves out a key whose default may depend on the environment.
@@ -78,13 +85,13 @@ impl Script {
         Ok(Self { is_log_required, ..movable.moved_to(log).unwrap_or(movable) })
     }
 
-    /// Replaces the placeholders of all times. `choose` draws the moment of each step.
+    /// Replaces the placeholders of all times, and returns the waits before the steps. `choose` draws each of them.
     pub(super) fn fill_times(
         &mut self,
         omitted: &Omitted,
         environment: &Environment,
         choose: &mut dyn FnMut(&Range) -> Duration,
-    ) -> Result<(), String> {
+    ) -> Result<BTreeMap<Option<usize>, Wait>, String> {
         let min_ttl = self.config.slowest().min_ttl.as_duration();
         for (herd, _) in self.herds.iter_mut().zip(&omitted.over).filter(|(_, over)| **over) {
             herd.over = herd.renew_interval(min_ttl).min(self.duration - herd.start);
@@ -95,13 +102,18 @@ impl Script {
             .iter()
             .map(|it| it.start + it.over)
             .fold(environment.start_up, Duration::max);
-        let over = self.fill_steps(omitted, running, interval, choose);
+        let Schedule { over, slack, waits } =
+            self.schedule_steps(omitted, running, interval, choose);
         let began = self.steps.last().map_or(Duration::ZERO, |step| step.at);
 
-        let mut needed = if omitted.steps.iter().any(|it| it.at) { over } else { began };
+        let mut needed = if omitted.step_at { over } else { began };
         for expect in &mut self.expects {
             if let CheckTime::Within(time) = omitted.check_time(expect.position) {
-                expect.at = began + time;
+                // A second holder does harm at any moment, so the whole time is checked.
+                let is_period =
+                    matches!(expect.condition, Condition::Lock(_, LockHolders::AtMost(_)));
+                expect.to = (is_period && !time.is_zero()).then_some(began + time);
+                expect.at = if expect.to.is_some() { began } else { began + time };
             }
             needed = needed.max(expect.to.unwrap_or(expect.at));
         }
@@ -114,17 +126,23 @@ impl Script {
             let settled = ends.fold(over, Duration::max) + 2 * ttl + 5 * self.election_timeout();
             self.duration = settled.max(needed + LOOKUP_TIME).max(environment.min_duration);
         }
-        if self.duration > LONGEST {
+        if omitted.duration && self.duration + slack > LONGEST {
             return Err("the steps and two TTLs take more than 30d; give a `duration`, and each step an `at`".to_owned());
         }
-        if self.duration < needed {
-            let [duration, needed] = [self.duration, needed].map(Span);
+        if !omitted.duration && self.duration < needed + slack {
+            let [duration, needed] = [self.duration, needed + slack].map(Span);
             return Err(format!(
                 "`duration` is {duration}, but the steps and checks can take {needed} or more; remove it"
             ));
         }
+        if omitted.duration && self.schema >= 10 {
+            // The holders of one lock take turns, and a fault may delay them all.
+            let holds = self.steps.iter().filter_map(ScriptStep::stated_hold);
+            let holds: Duration = holds.filter(|hold| *hold <= LONGEST_AWAITED_HOLD).sum();
+            self.duration = LONGEST.min(self.duration + holds);
+        }
         self.fill_end(omitted);
-        Ok(())
+        Ok(waits)
     }
 
     /// The longest TTL and the longest renew interval.
@@ -157,34 +175,6 @@ impl Script {
         ttls
     }
 
-    /// Returns when the last step is over, or has begun if it never ends.
-    fn fill_steps(
-        &mut self,
-        omitted: &Omitted,
-        running: Duration,
-        interval: Duration,
-        choose: &mut dyn FnMut(&Range) -> Duration,
-    ) -> Duration {
-        // The clients' renews bunch at their ticks, so the moments of a single interval would miss some phases.
-        let wait =
-            Range { key: String::new(), label: String::new(), least: interval, most: 4 * interval };
-        let mut over = running;
-        let location = |position| omitted.of_step(position).map(|it| &it.location);
-        self.steps.sort_by_key(|step| step.position);
-        for group in
-            self.steps.chunk_by_mut(|one, next| location(one.position) == location(next.position))
-        {
-            let Some(omitted) = omitted.of_step(group[0].position) else { continue };
-            let at = if omitted.at { over + choose(&wait) } else { group[0].at };
-            group.iter_mut().for_each(|step| step.at = at);
-            let length = group[0].length().filter(|_| !omitted.length).unwrap_or_default();
-            // The cap keeps the sums from overflowing. The caller refuses such a time if it matters.
-            over = over.max(at + length).min(2 * LONGEST);
-        }
-        self.steps.sort_by_key(|step| step.at);
-        over
-    }
-
     fn fill_end(&mut self, omitted: &Omitted) {
         let end = self.duration;
         self.ending.iter_mut().filter(|_| omitted.ending_at).for_each(|ending| ending.at = end);
@@ -204,26 +194,22 @@ impl Script {
         let ranges = self.ranges.as_ref()?;
         let omitted = &ranges.omitted;
         let range = |time: &dyn Fn(&Self) -> Option<Duration>| {
-            let least = Span(time(self)?);
-            let most = Span(time(self.highest())?);
-            Some(if least == most { least.to_string() } else { format!("{least}..{most}") })
+            let lowest = time(self)?;
+            let highest = time(self.highest())?;
+            Some(between(lowest.min(highest), lowest.max(highest)))
         };
         let over = range(&|it| {
             it.herds.iter().zip(&omitted.over).filter(|it| *it.1).map(|it| it.0.over).max()
         });
-        let first =
-            self.steps.iter().find(|step| omitted.of_step(step.position).is_some_and(|it| it.at));
-        let at = range(&|it| Some(it.steps_by_position()[&first?.position].at));
         let duration = range(&|it| omitted.duration.then_some(it.duration));
         let timeout = self.upkeep.election_timeout.filter(|_| omitted.election_timeout);
         let like = if self.defers_commits() { " as in lessor-server" } else { "" };
         let parts = [
-            omitted.members.then(|| format!("a cluster of {}", self.members)),
+            omitted.members.then(|| format!("a cluster of {}", self.founders().count())),
             omitted.log.then(|| format!("log {}{like}", self.log_name)),
             timeout.map(|it| format!("election timeout {}", Span(it))),
             ranges.environment.ttl.map(|it| format!("a TTL of {}", Span(it))),
             over.map(|it| format!("clients start over {it}")),
-            first.zip(at).map(|(step, at)| format!("{} at {at}", step.action.name())),
             duration.map(|it| format!("end at {it}")),
         ];
         parts.into_iter().flatten().reduce(|all, next| format!("{all}; {next}"))
@@ -232,6 +218,9 @@ impl Script {
 
 /// A third of a TTL, in the whole milliseconds that a file can state.
 pub(super) fn third(ttl: Duration) -> Duration {
-    let third = ttl / 3;
-    Duration::new(third.as_secs(), third.subsec_millis() * 1_000_000)
+    whole_millis(ttl / 3)
+}
+
+pub(super) fn whole_millis(time: Duration) -> Duration {
+    Duration::new(time.as_secs(), time.subsec_millis() * 1_000_000)
 }

@@ -23,6 +23,7 @@ mod fault;
 mod file;
 mod herd;
 mod injection;
+mod moments;
 mod narration;
 mod notation;
 mod notes;
@@ -276,7 +277,7 @@ impl AnswerKind {
 }
 
 /// The version of the format in which a [`Scenario`] and a generated scenario are written. A [`Script`] also reads and
-/// writes version 9, which has other defaults.
+/// writes versions 9 and 10, which have other defaults.
 pub const SCHEMA: u64 = 8;
 /// The latest version that this simulator reads. It reads all earlier ones too.
-const LATEST_SCHEMA: u64 = 9;
+const LATEST_SCHEMA: u64 = 10;

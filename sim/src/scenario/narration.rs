@@ -66,6 +66,17 @@ impl Script {
         herds.chain(recipes).reduce(|all, next| format!("{all}; {next}"))
     }
 
+    /// Says whose behaviour the run predicts, unless that is the user's own host.
+    pub(crate) fn describe_server(&self) -> Option<String> {
+        (self.host == PartName::DRIVER).then(|| {
+            if self.defers_commits() {
+                "lessor-server, not etcd".to_owned()
+            } else {
+                format!("lessor's engine on the log {}, not etcd", self.log_name)
+            }
+        })
+    }
+
     /// The keys of the intervals of 0, which only older schemas allow.
     pub(crate) fn zero_intervals(&self) -> impl Iterator<Item = &'static str> {
         let configs = self.config.own.values().chain([&self.config.all]);

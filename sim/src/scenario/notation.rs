@@ -13,7 +13,7 @@ use toml::Spanned;
 use toml::de::{DeArray, DeTable, DeValue};
 
 use super::check::{Diagnostic, MOST_MEMBERS, diagnostic};
-use super::omitted::{CheckTime, Omitted};
+use super::omitted::{CheckTime, Omitted, Start};
 use super::variables::{MAX_PLACEHOLDERS, Selector, Variables, placeholder, placeholder_position};
 use super::{PartName, Script, ScriptStep, Span, span};
 
@@ -233,7 +233,7 @@ pub(super) fn check_names(scenario: &Script, ending_line: usize) -> Result<(), (
     let earliest = |is_derived, at| if is_derived { Duration::MAX } else { at };
     let mut given = BTreeMap::new();
     for step in &scenario.steps {
-        let at = earliest(omitted.of_step(step.position).is_some_and(|it| it.at), step.at);
+        let at = earliest(scenario.start_of(step) != Start::Stated, step.at);
         check_use(&given, step.line, at, &step.variables)?;
         for name in &step.variables.names {
             if let Some(ScriptStep { line, .. }) = given.insert(name, latest[&step.position]) {
@@ -317,7 +317,7 @@ pub(super) fn tables<'t, 'i>(
     fields(parent, &[key]).into_iter().filter_map(as_table)
 }
 
-pub(super) fn as_table<'t, 'i>(value: &'t mut Value<'i>) -> Option<&'t mut DeTable<'i>> {
+fn as_table<'t, 'i>(value: &'t mut Value<'i>) -> Option<&'t mut DeTable<'i>> {
     if let DeValue::Table(table) = value.get_mut() { Some(table) } else { None }
 }
 
@@ -329,7 +329,7 @@ pub(super) fn elements<'t, 'i>(value: &'t mut Value<'i>) -> &'t mut [Value<'i>] 
     if let DeValue::Array(array) = value.get_mut() { array } else { &mut [] }
 }
 
-fn number_of(value: &Value<'_>) -> Option<MemberId> {
+pub(super) fn number_of(value: &Value<'_>) -> Option<MemberId> {
     let number = value.get_ref().as_integer()?;
     u64::from_str_radix(number.as_str(), number.radix()).ok().map(MemberId)
 }

@@ -1,14 +1,19 @@
 //! The notes that follow from a file's text: where its runs differ from what its author may assume.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use lessor::{Config, MemberId};
 
+use super::defaults::LONGEST_AWAITED_HOLD;
+use super::omitted::Start;
 use super::operation::{Activity, Disruption};
+use super::recipe::CLIENTS;
 use super::trigger::RoleFilter;
 use super::variables::Selector;
 use super::{
-    Condition, Fault, LONGEST, NetworkSettings, Origin, PartName, Script, ScriptStep, Span,
+    Condition, Fault, LATEST_SCHEMA, LONGEST, NetworkSettings, Origin, PartName, Script,
+    ScriptStep, Span,
 };
 
 impl Script {
@@ -21,17 +26,21 @@ impl Script {
         // A saved failure replays one run, and asks no question.
         if !self.may_miss {
             notes.extend(self.describe_cut_fault());
+            notes.extend(self.describe_early_fault());
+            notes.extend(self.describe_cut_hold());
             let is_about_clients = self
                 .expects
                 .iter()
                 .any(|it| matches!(it.condition, Condition::Lapsed(_) | Condition::Lock(..)));
-            let is_about_handover = self
-                .expects
-                .iter()
-                .any(|it| it.condition == Condition::OtherPrimary && it.member.is_some());
+            let is_about_handover = self.expects.iter().any(|it| {
+                matches!(it.condition, Condition::Primary | Condition::OtherPrimary)
+                    && it.member.is_some()
+            });
             if is_about_clients {
                 notes.extend(self.describe_spared_links());
                 notes.extend(self.describe_fixed_moment());
+                notes.extend(self.describe_old_connections());
+                notes.extend(self.describe_slow_disk().filter(|_| !self.herds.is_empty()));
             }
             if is_about_clients || is_about_handover {
                 notes.extend(self.describe_staying_leader());
@@ -133,27 +142,101 @@ impl Script {
         ))
     }
 
-    /// Finds a fault that hits a herd at the same point between its renews in every seed.
+    /// Finds a fault whose stated time precedes the start of some clients, which the file has left to the defaults.
+    fn describe_early_fault(&self) -> Option<String> {
+        let ranges = self.ranges.as_ref()?;
+        let herds = self.herds.iter().zip(&ranges.omitted.over).filter(|(_, omitted)| **omitted);
+        let starts = herds.filter(|(it, _)| it.leases > 1).map(|(it, _)| it.start + it.over);
+        let running = starts.fold(ranges.environment.start_up, Duration::max);
+        let step = self.steps.iter().find(|it| it.action.is_harmful() && it.at < running)?;
+        Some(format!(
+            "the `{}` in line {} can come before all clients are running, at {}; leave out each `at`",
+            step.action.name(),
+            step.line,
+            Span(running)
+        ))
+    }
+
+    /// Finds a stated `hold` that outlasts the run that the defaults have chosen.
+    fn describe_cut_hold(&self) -> Option<String> {
+        self.ranges.as_ref().filter(|it| it.omitted.duration)?;
+        let (step, hold) = [self, self.highest()].into_iter().find_map(|script| {
+            let mut holds = script.steps.iter().filter_map(|it| Some((it, it.stated_hold()?)));
+            holds.find(|(step, hold)| step.at + *hold >= script.duration)
+        })?;
+        let remedy =
+            if hold <= LONGEST_AWAITED_HOLD { "write schema = 10" } else { "give a `duration`" };
+        Some(format!(
+            "the run can end within the `hold` of {} in line {}; to outlast it, {remedy}",
+            Span(hold),
+            step.line
+        ))
+    }
+
+    /// Finds a fault that hits a client at the same point between its renews in every seed.
     fn describe_fixed_moment(&self) -> Option<String> {
         let highest = self.highest();
+        let latest = highest.steps_by_position();
+        let is_fixed = |step: &ScriptStep| step.at == latest[&step.position].at;
         let min_ttl = self.config.slowest().min_ttl.as_duration();
-        let (herd, _) = self.herds.iter().zip(&highest.herds).find(|(herd, highest)| {
+        let herds = self.herds.iter().zip(&highest.herds).filter(|(herd, highest)| {
             let interval = herd.renew_interval(min_ttl);
             let is_spread = herd.leases > 1 && 2 * highest.over >= interval;
             let is_drawn =
                 highest.start != herd.start || highest.renew_interval(min_ttl) != interval;
             herd.describe_client().is_some() && !is_spread && !is_drawn
-        })?;
-        let latest = highest.steps_by_position();
-        let step = self.steps.iter().find(|it| {
-            it.action.is_harmful() && it.at > herd.start && it.at == latest[&it.position].at
+        });
+        let herds = herds.map(|(herd, _)| (&*herd.name, herd.start));
+        let recipes = self.steps.iter().filter(|it| is_fixed(it) && *it == latest[&it.position]);
+        let recipes =
+            recipes.filter_map(|it| Some((CLIENTS[it.action.recipe()?.client()?], it.at)));
+        let (client, start) = herds.chain(recipes).next()?;
+        let step =
+            self.steps.iter().find(|it| it.action.is_harmful() && it.at > start && is_fixed(it))?;
+        let at = match self.start_of(step) {
+            Start::After(gap) => format!("+{}", Span(gap)),
+            Start::Stated | Start::Omitted => Span(step.at).to_string(),
+        };
+        Some(format!(
+            "with at = \"{at}\" in line {}, every seed hits {} at the same moment between its renews; give a range, or {}",
+            step.line,
+            client.escape_debug(),
+            self.short_form("`duration` and each `at`")
+        ))
+    }
+
+    /// Says so if the file's schema spares its loops a wait that real ones have.
+    fn describe_old_connections(&self) -> Option<String> {
+        self.herds.iter().find(|it| it.renew_every.is_some() && !it.keep_alive)?;
+        let step =
+            self.steps.iter().filter(|_| !self.has_realistic_connections()).find(|it| {
+                matches!(it.action.fault(), Some(Fault::Crash(_) | Fault::Join { .. }))
+            })?;
+        Some(format!(
+            "before schema 9, loops do not see the `{}` in line {} as real clients do, so the answer may differ; write \
+             schema = {LATEST_SCHEMA}",
+            step.action.name(),
+            step.line
+        ))
+    }
+
+    /// Says that the answer does not hold for etcd, if a step slows or holds a disk.
+    pub(crate) fn describe_slow_disk(&self) -> Option<String> {
+        let step = self.steps.iter().find(|step| {
+            let is_throttle = matches!(
+                step.action.operation().map(|it| &it.what),
+                Some(Activity::Fault(Disruption::ThrottleDisk { .. }))
+            );
+            is_throttle
+                || matches!(
+                    step.action.fault(),
+                    Some(Fault::SlowDisk { .. } | Fault::HoldStore { .. })
+                )
         })?;
         Some(format!(
-            "with at = \"{}\" in line {}, every seed hits {} at the same moment between its renews; give a range, or {}",
-            Span(step.at),
-            step.line,
-            herd.name.escape_debug(),
-            self.short_form("`duration` and each `at`")
+            "with the `{}` in line {}, etcd loses more sessions than this predicts",
+            step.action.name(),
+            step.line
         ))
     }
 
@@ -187,6 +270,7 @@ impl Script {
 
     /// Advises the form in which the defaults choose these keys.
     fn short_form(&self, keys: &str) -> String {
-        format!("{}leave out {keys}", if self.schema < 9 { "write schema = 9 and " } else { "" })
+        let upgrade = (self.schema < 9).then(|| format!("write schema = {LATEST_SCHEMA} and "));
+        format!("{}leave out {keys}", upgrade.unwrap_or_default())
     }
 }

@@ -1,14 +1,14 @@
-//! Finds the keys that a file of schema 9 leaves out. It gives each a fixed default or a placeholder, so that the file
+//! Finds the keys that a file in the short form leaves out. It gives each a fixed default or a placeholder, so that the file
 //! parses as an older one does. [`defaults`](super::defaults) then replaces the placeholders.
 
-use std::ops::Range;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::check::{Diagnostic, diagnostic};
-use super::notation::{NUMBERS, actions, as_table, fields, repeat_for_all, tables};
+use super::notation::{NUMBERS, actions, fields, number_of, repeat_for_all, tables};
 use super::{LONGEST, RAFT_ELECTION_TIMEOUT, Span, span};
 
 /// The lists are in the order of the file. They are empty for an older schema.
@@ -21,6 +21,8 @@ pub(super) struct Omitted {
     pub(super) election_timeout: bool,
     pub(super) duration: bool,
     pub(super) ending_at: bool,
+    /// Whether any step lacks its `at`.
+    pub(super) step_at: bool,
     pub(super) over: Vec<bool>,
     pub(super) steps: Vec<OmittedOfStep>,
     pub(super) expects: Vec<CheckTime>,
@@ -28,10 +30,17 @@ pub(super) struct Omitted {
 
 #[derive(Debug)]
 pub(super) struct OmittedOfStep {
-    /// The steps of one `member = "all"` share it.
-    pub(super) location: Range<usize>,
-    pub(super) at: bool,
+    pub(super) start: Start,
     pub(super) length: bool,
+}
+
+/// What a step's `at` says.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Start {
+    Stated,
+    /// This long after the previous step began.
+    After(Duration),
+    Omitted,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -39,24 +48,24 @@ pub(super) enum CheckTime {
     Stated,
     AtTheEnd,
     Throughout,
-    /// This long after the last step began.
+    /// This long after the last step began, or throughout that time.
     Within(Duration),
 }
 
 impl Omitted {
     /// Leaves values of a wrong type in place, for serde to report.
-    pub(super) fn find(document: &mut DeTable<'_>, members: u8) -> Result<Self, Diagnostic> {
+    pub(super) fn find(
+        document: &mut DeTable<'_>,
+        schema: u64,
+        members: u8,
+    ) -> Result<Self, Diagnostic> {
         let mut omitted = Self::default();
         omitted.of_cluster(document, members);
         repeat_for_all(document);
-        for step in fields(document, &["step"]) {
-            let location = step.span();
-            if let Some(step) = as_table(step) {
-                omitted.refuse_times(step, &["at"], "remove it, or put this step first")?;
-                let at = omitted.insert(step, "at", time(Duration::ZERO));
-                let length = actions(step).any(|(name, action)| omitted.of_action(name, action));
-                omitted.steps.push(OmittedOfStep { location, at, length });
-            }
+        for step in tables(document, "step") {
+            let start = omitted.of_start(step, schema)?;
+            let length = actions(step).any(|(name, action)| omitted.of_action(name, action));
+            omitted.steps.push(OmittedOfStep { start, length });
         }
         for herd in tables(document, "herd") {
             omitted.refuse_times(herd, &["until"], "remove it")?;
@@ -102,8 +111,37 @@ impl Omitted {
                 Some(_) => {}
             }
         }
-        let members = DeValue::parse(NUMBERS[usize::from(members) - 1]).expect("it is a number");
+        let joins = tables(document, "step").flat_map(|step| tables(step, "join"));
+        let joiners =
+            joins.flat_map(|join| fields(join, &["member"])).filter_map(|it| number_of(it));
+        let added = BTreeSet::from_iter(joiners.filter(|member| member.0 > members.into())).len();
+        let members = NUMBERS[(usize::from(members) + added).min(NUMBERS.len()) - 1];
+        let members = DeValue::parse(members).expect("it is a number");
         self.members = self.insert(document, "members", members.into_inner());
+    }
+
+    fn of_start(&mut self, step: &mut DeTable<'_>, schema: u64) -> Result<Start, Diagnostic> {
+        let Some(gap) = word(step, "at").and_then(|at| at.strip_prefix('+')).map(span::parse)
+        else {
+            let remedy = "remove it, write at = \"+5s\" to count from the previous step, put this step first";
+            self.refuse_times(step, &["at"], remedy)?;
+            self.step_at = self.insert(step, "at", time(Duration::ZERO));
+            return Ok(if self.step_at { Start::Omitted } else { Start::Stated });
+        };
+        let at = step.get_mut("at").expect("it was read above");
+        let message = match gap {
+            _ if schema < 10 => "an `at` with `+` needs schema = 10".to_owned(),
+            _ if self.steps.is_empty() => {
+                "an `at` with `+` counts from the previous step, but this is the first; remove the `+`, or the `at`".to_owned()
+            }
+            None => format!("`at` must be `+` and then {}", span::FORM),
+            Some(gap) => {
+                *at.get_mut() = time(Duration::ZERO);
+                self.any = true;
+                return Ok(Start::After(gap));
+            }
+        };
+        Err(diagnostic(at.span(), message))
     }
 
     /// Returns whether the action lacks a length that older schemas require. It then outlasts any run.
@@ -161,8 +199,7 @@ impl Omitted {
         remedy: &str,
     ) -> Result<(), Diagnostic> {
         let stated = keys.iter().find_map(|key| Some((key, table.get(*key)?)));
-        let Some((key, value)) = stated.filter(|_| self.steps.last().is_some_and(|it| it.at))
-        else {
+        let Some((key, value)) = stated.filter(|_| self.step_at) else {
             return Ok(());
         };
         let message = format!(

@@ -1,6 +1,7 @@
 //! Durations that the seed draws. A script with ranges holds their lower ends, and keeps its text. A seed puts its
 //! values into that text's document, and parses it again, so that whatever follows from a duration follows the draw.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
@@ -9,9 +10,10 @@ use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
 use toml::de::{DeTable, DeValue};
 
 use super::check::{self, Diagnostic, diagnostic};
+use super::moments::Wait;
 use super::notation::{Value, elements};
 use super::omitted::{CheckTime, Omitted};
-use super::{Environment, Script, ScriptExpect, ScriptStep, Signed, Span, span, write};
+use super::{Environment, LONGEST, Script, ScriptExpect, ScriptStep, Signed, Span, span, write};
 
 /// The ranges of a file, and the keys that it leaves to the defaults. Equality ignores its layout.
 #[derive(Debug)]
@@ -22,6 +24,8 @@ pub(crate) struct Ranges {
     /// The scenario with the upper end of each range.
     pub(super) highest: Script,
     pub(super) omitted: Omitted,
+    /// The wait before each step without a fixed time, over all draws. The key is its position.
+    pub(super) waits: BTreeMap<Option<usize>, Wait>,
     pub(super) environment: Environment,
 }
 
@@ -32,6 +36,15 @@ pub(crate) struct Range {
     pub(crate) label: String,
     pub(crate) least: Duration,
     pub(crate) most: Duration,
+    /// Whether it is an `at` that counts from the previous step.
+    pub(crate) is_gap: bool,
+}
+
+impl Range {
+    /// A range that the defaults draw from.
+    pub(super) fn unnamed(least: Duration, most: Duration) -> Self {
+        Self { key: String::new(), label: String::new(), least, most, is_gap: false }
+    }
 }
 
 /// The keys that hold a user's text, in which two dots mean nothing.
@@ -46,6 +59,11 @@ impl Script {
     /// The scenario with the upper end of each range.
     pub(crate) fn highest(&self) -> &Self {
         self.ranges.as_ref().map_or(self, |ranges| &ranges.highest)
+    }
+
+    /// Whether seeds differ in a duration or in the moment of a step.
+    pub(crate) fn depends_on_draw(&self) -> bool {
+        !self.ranges().is_empty() || self.steps != self.highest().steps
     }
 
     /// What a seed draws from each range.
@@ -67,10 +85,19 @@ impl Script {
         Self { name: self.name.clone(), seed: self.seed, ..drawn }
     }
 
-    /// Returns a function that writes a step's action with its ranges.
-    pub(crate) fn step_writer(&self) -> impl Fn(&ScriptStep) -> String {
+    /// Returns a function that writes a step's action with its ranges, and for all members if its flag is set.
+    pub(crate) fn step_writer(&self) -> impl Fn(&ScriptStep, bool) -> String {
         let highest = self.highest().steps_by_position();
-        move |step| join(&step.action_in_words(), &highest[&step.position].action_in_words())
+        move |step, is_for_all| {
+            let write = |step: &ScriptStep| {
+                if is_for_all { step.for_all_members() } else { step.clone() }.action_in_words()
+            };
+            let text = join(&write(step), &write(highest[&step.position]));
+            // The parser gives the longest time to a length that the file leaves out.
+            let endless =
+                ["for", "hold", "lasts"].map(|key| format!(", {key} = \"{}\"", Span(LONGEST)));
+            endless.iter().fold(text, |text, field| text.replace(field, ""))
+        }
     }
 
     /// Writes an expectation's fields with their ranges, and without a time that its file leaves out.
@@ -80,7 +107,7 @@ impl Script {
             let expect = &script.expects[expect.position];
             let within = match time {
                 None | Some(CheckTime::Stated) => return expect.in_words(),
-                Some(CheckTime::Within(_)) => script.steps.last().map(|last| expect.at - last.at),
+                Some(CheckTime::Within(_)) => script.time_after_steps(expect),
                 Some(CheckTime::AtTheEnd | CheckTime::Throughout) => None,
             };
             write::short_expectation(expect, within).inline()
@@ -95,12 +122,7 @@ impl Ranges {
         if script.seed == self.highest.seed {
             return self.text.clone();
         }
-        // A `Table` cannot hold every seed.
-        let mut document = DeTable::parse(&self.text).expect("it was parsed before");
-        document.get_mut().remove("seed");
-        let mut table: toml::Table =
-            serde::Deserialize::deserialize(toml::Deserializer::from(document))
-                .expect("it is a table");
+        let mut table = without_seed(&self.text);
         // The file's own seed has decided these settings.
         table.insert("deployment".to_owned(), write::deployment(script).into());
         format!("{}seed = {}\n{table}", write::story(script), script.seed)
@@ -111,6 +133,13 @@ impl PartialEq for Ranges {
     fn eq(&self, other: &Self) -> bool {
         self.highest.with_seed(0) == other.highest.with_seed(0)
     }
+}
+
+/// Parses a valid file without its seed, which a `Table` may be unable to hold.
+pub(super) fn without_seed(text: &str) -> toml::Table {
+    let mut document = DeTable::parse(text).expect("the file is valid");
+    document.get_mut().remove("seed");
+    serde::Deserialize::deserialize(toml::Deserializer::from(document)).expect("it is a table")
 }
 
 /// Returns a function that draws a seed's value from one range after another.
@@ -172,7 +201,9 @@ pub(super) fn substitute(
     let mut ranges = Vec::new();
     for ((.., key), place, value) in found {
         let text = value.get_ref().as_str().unwrap_or_default();
-        let Some((least, most, back)) = ends(text) else {
+        let is_gap = key == "at" && text.starts_with('+');
+        let unsigned = if is_gap { &text[1..].replace("..+", "..") } else { text };
+        let Some((least, most, back)) = ends(unsigned) else {
             let message = format!(
                 "`{key}` is {text:?}, but a range has two durations of the same sign, the lower first, such as \
                  \"10s..12s\""
@@ -180,9 +211,10 @@ pub(super) fn substitute(
             return Err(diagnostic(value.span(), message));
         };
         let label = format!("`{key}` of {place}{}", if back { ", backwards" } else { "" });
-        let range = Range { key: key.to_owned(), label, least, most };
+        let range = Range { key: key.to_owned(), label, least, most, is_gap };
         let span = Span(if least < most { choose(&range) } else { least });
-        *value.get_mut() = DeValue::String(Signed { span, back }.to_string().into());
+        let sign = if is_gap { "+" } else { "" };
+        *value.get_mut() = DeValue::String(format!("{sign}{}", Signed { span, back }).into());
         ranges.extend((least < most).then_some(range));
     }
     Ok(ranges)

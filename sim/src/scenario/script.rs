@@ -9,9 +9,9 @@ use lessor::{LeaseId, MemberId, Request};
 
 use super::deployment::Settings;
 use super::operation::{Activity, Disruption, Operation, Workload};
-use super::ranges::Ranges;
+use super::ranges::{self, Ranges};
 use super::recipe::Recipe;
-use super::variables::{Variables, placeholder_position};
+use super::variables::{Selector, Variables, placeholder, placeholder_position};
 use super::{
     AnswerKind, Clocks, Configs, DELAYS, Delays, Disks, Ending, Environment, ExpectId, Fault,
     FaultKind, Injection, NetworkSettings, PartName, ScenarioError, ScriptExpect, ScriptHerd, Span,
@@ -25,7 +25,7 @@ use super::{
 /// use lessor_sim::{host::Testbed, record::report::Verdict, scenario::Script};
 ///
 /// let text = r#"
-///     schema = 9
+///     schema = 10
 ///     step = [{ crash = { member = "leader", for = "1s..5s" } }]
 ///     expect = [{ within = "5s", primary = "any" }]
 /// "#;
@@ -35,7 +35,7 @@ use super::{
 /// ```
 #[derive(Clone, PartialEq, Debug)]
 pub struct Script {
-    /// The schema in which it is written: 9 if its file has that, and otherwise 8.
+    /// The schema in which it is written: that of its file, but at least 8.
     pub(crate) schema: u64,
     // `Scenario` documents the fields that both have.
     pub(crate) name: String,
@@ -79,7 +79,7 @@ pub(crate) enum Origin {
     FirstPrimary,
 }
 
-/// An instruction and its time. Equality ignores the position and the line.
+/// An instruction and its time. Equality ignores where it stands in its file.
 #[derive(Clone, Debug)]
 pub(crate) struct ScriptStep {
     /// Identifies the step while draws reorder the steps, and shrinking removes some. A generated step has none.
@@ -87,6 +87,8 @@ pub(crate) struct ScriptStep {
     pub(crate) at: Duration,
     /// The line in the file, or 0 for a generated step.
     pub(crate) line: usize,
+    /// Whether `member = "all"` has made this step from the previous one.
+    pub(crate) is_copy: bool,
     pub(crate) action: Instruction,
     pub(crate) variables: Variables,
     /// How long the member stays down, if the action ends its process. By default another step restarts it.
@@ -157,6 +159,17 @@ impl Script {
         Self::from_toml("", &self.to_toml()).is_ok_and(|loaded| {
             Self { name, story, deployment, core: self.core.clone(), ..loaded } == *self
         })
+    }
+
+    /// Whether a herd's client sees the members as TCP shows them: a machine without power is silent, and a member that
+    /// has not joined refuses connections. In older schemas a loop fails at once at the first, and waits at the second.
+    pub(crate) fn has_realistic_connections(&self) -> bool {
+        self.schema >= 9
+    }
+
+    /// Whether the times count from the first primary unless the file says otherwise.
+    pub(crate) fn awaits_primary_by_default(&self) -> bool {
+        self.schema >= 9
     }
 
     /// Whether the scenario's only primitive faults are elections.
@@ -283,13 +296,19 @@ impl Script {
         self.steps.iter().map(|step| (step.position, step)).collect()
     }
 
+    /// A hash of the file's keys and values, which its comments, its layout and its seed do not change.
+    pub(crate) fn fingerprint(&self) -> String {
+        let table = ranges::without_seed(&self.to_toml());
+        format!("{:032x}", twox_hash::XxHash3_128::oneshot(table.to_string().as_bytes()))
+    }
+
     /// Returns the scenario with another seed, as `replay --seed` runs it.
     #[must_use]
     pub fn with_seed(&self, seed: u64) -> Self {
         Self { seed, ..self.clone() }
     }
 
-    /// Serialises the scenario as TOML, omitting default settings. One with ranges, or with the defaults of schema 9,
+    /// Serialises the scenario as TOML, omitting default settings. One with ranges, or in the short form,
     /// keeps the keys of its file.
     #[must_use]
     pub fn to_toml(&self) -> String {
@@ -299,7 +318,8 @@ impl Script {
 
 impl ScriptStep {
     pub(crate) fn new(at: Duration, line: usize, action: Instruction) -> Self {
-        Self { position: None, at, line, action, variables: Variables::default(), downtime: None }
+        let variables = Variables::default();
+        Self { position: None, at, line, is_copy: false, action, variables, downtime: None }
     }
 
     /// How long the step lasts, if it says so.
@@ -338,6 +358,21 @@ impl ScriptStep {
         }
     }
 
+    /// Whether the step can fail to take effect. A request to a numbered member is always sent.
+    pub(crate) fn is_fallible(&self) -> bool {
+        !matches!(self.action, Instruction::Request { .. }) || !self.variables.members.is_empty()
+    }
+
+    /// The step as its file has written it for all members.
+    pub(crate) fn for_all_members(&self) -> Self {
+        let mut step = self.clone();
+        if let Some(member) = step.action.members_mut().into_iter().next() {
+            *member = placeholder(step.variables.members.len());
+            step.variables.members.push(Selector::Name("all".to_owned()));
+        }
+        step
+    }
+
     /// The action in TOML.
     pub(crate) fn action_in_words(&self) -> String {
         write::action(self)
@@ -346,7 +381,7 @@ impl ScriptStep {
 
 impl PartialEq for ScriptStep {
     fn eq(&self, other: &Self) -> bool {
-        let Self { position: _, at, line: _, action, variables, downtime } = self;
+        let Self { position: _, at, line: _, is_copy: _, action, variables, downtime } = self;
         (at, action, variables, downtime)
             == (&other.at, &other.action, &other.variables, &other.downtime)
     }

@@ -153,6 +153,12 @@ fn millis(text: &str) -> Option<u64> {
 pub(super) const FORM: &str =
     "a number and a unit in a string: \"250ms\", \"1.5s\", \"10m\", \"2h\" or \"30d\"";
 
+/// A range as a file writes it, or its only value.
+pub(super) fn between(least: Duration, most: Duration) -> String {
+    let [least, most] = [least, most].map(Span);
+    if least == most { least.to_string() } else { format!("{least}..{most}") }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

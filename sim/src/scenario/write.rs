@@ -1,4 +1,4 @@
-//! Serializes a scenario to TOML, omitting default values. In schema 9 it states all that the defaults would derive.
+//! Serializes a scenario to TOML, omitting default values. From schema 9 on it states all that the defaults would derive.
 
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write as _};

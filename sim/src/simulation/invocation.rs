@@ -20,6 +20,8 @@ pub(super) struct Invocation {
     /// Whether the environment selects a single seed, as a printed replay command does. That seed need not reach what
     /// the test requires of only some seeds.
     pub(super) replays_seed: bool,
+    /// Whether the environment names the only file.
+    pub(super) replays_file: bool,
     pub(super) threads: Option<u16>,
     pub(super) shrink_time: Duration,
     /// Where to stop in a debugger, in the only seed or else in the file.
@@ -63,6 +65,7 @@ impl Invocation {
             ),
             Err(_) => shrink_time,
         };
+        let replays_file = env::var_os(REPLAY).is_some();
         let files = match env::var_os(REPLAY) {
             Some(file) => {
                 seeds = 0..0;
@@ -79,7 +82,7 @@ impl Invocation {
         let parse =
             |text: String| text.parse().map_err(|why| format!("{BREAK} is {text:?}; {why}"));
         let breakpoint = env::var(BREAK).ok().map(parse).transpose()?;
-        if breakpoint.is_some() && env::var_os(REPLAY).is_none() && seeds.end - seeds.start != 1 {
+        if breakpoint.is_some() && !replays_file && seeds.end - seeds.start != 1 {
             return Err(format!(
                 "{BREAK} needs a single run; set {REPLAY} to a file, or {SEEDS} to one seed, such as 17..18"
             ));
@@ -90,6 +93,7 @@ impl Invocation {
             files,
             seeds,
             replays_seed,
+            replays_file,
             threads,
             shrink_time,
             breakpoint,

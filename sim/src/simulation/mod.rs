@@ -117,7 +117,7 @@ impl<S: Debug + Send + 'static> Simulation<S> {
     /// summary of `fuzz FILE`, with a line for each invariant. A failing seed is saved whole, because without its steps
     /// it would ask another question.
     ///
-    /// What a file of schema 9 leaves out comes from the test and its program: [`members`](Self::members),
+    /// What a file in the short form leaves out comes from the test and its program: [`members`](Self::members),
     /// [`config`](Self::config), [`duration`](Self::duration) as a minimum, and times that fit the program's start-up
     /// and TTL. An older file decides all of these itself. The other settings apply to any file.
     ///

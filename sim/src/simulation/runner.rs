@@ -68,6 +68,7 @@ pub(super) struct Totals {
     client_errors: BTreeMap<String, u64>,
     /// The sum of the trace hashes.
     hash: u128,
+    replayed_files: usize,
     /// The clients about which the test proves nothing.
     pub(super) unjudged: BTreeSet<String>,
     /// The kinds of the lasting warnings that were printed.
@@ -132,8 +133,9 @@ impl Runner {
             self.check_static_connections()?;
             self.check_vacuity()?;
         }
-        let Invocation { files, seeds, .. } = &self.invocation;
-        let Totals { client_errors, hash, has_warned, unjudged, .. } = &*self.totals();
+        let seeds = &self.invocation.seeds;
+        let Totals { client_errors, hash, has_warned, unjudged, replayed_files, .. } =
+            &*self.totals();
         if let Some((error, count)) = client_errors.iter().max_by_key(|(_, count)| **count) {
             println!("most frequent client error ({count} times): {error}");
         }
@@ -142,7 +144,7 @@ impl Runner {
             let names = Vec::from_iter(unjudged.iter().map(|name| format!("{name:?}")));
             verdict += &format!(" (not judged: {})", names.join(", "));
         }
-        println!("{verdict}: seeds {seeds:?}; saved scenarios: {}; hash {hash:032x}", files.len());
+        println!("{verdict}: seeds {seeds:?}; saved scenarios: {replayed_files}; hash {hash:032x}");
         let seeds = seeds.end - seeds.start;
         let record = if *has_warned { Record::Warned { seeds } } else { Record::Clean { seeds } };
         record.write().map_err(Failure::other)
@@ -157,13 +159,11 @@ impl Runner {
         let mut failures = Vec::new();
         for file in &self.invocation.files {
             let scenario = self.load(file).map_err(Failure::other)?;
-            if scenario.steps.iter().any(|step| self.leaves_out(step)) {
-                warn(&format!(
-                    "{}: skipped, since the test leaves out one of its faults",
-                    file.display()
-                ));
+            if let Some(why) = self.why_skipped(&scenario) {
+                warn(&format!("{}: skipped, since {why}", file.display()));
                 continue;
             }
+            self.totals().replayed_files += 1;
             let outcome = self.check(&scenario, true)?;
             failures.extend(self.report_file(&scenario, &outcome, file)?);
             if !failures.is_empty() && !self.keeps_going {
@@ -171,6 +171,15 @@ impl Runner {
             }
         }
         Ok(failures)
+    }
+
+    fn why_skipped(&self, saved: &Script) -> Option<&'static str> {
+        if saved.steps.iter().any(|step| self.leaves_out(step)) {
+            return Some("the test leaves out one of its faults");
+        }
+        let is_outdated = self.question.as_ref().is_some_and(|it| it.has_replaced(saved));
+        (is_outdated && !self.invocation.replays_file)
+            .then_some("the test's script has changed; delete it, unless you will change that back")
     }
 
     fn leaves_out(&self, step: &ScriptStep) -> bool {

@@ -18,9 +18,14 @@ use crate::scenario::{Condition, Environment, PartName, Script, ScriptStep, Span
 /// The short form waits for several TTLs, so a longer one would make a seed take minutes.
 const LONGEST_ASSUMED_TTL: Duration = Duration::from_secs(600);
 
+/// The prefix of the comment that gives the fingerprint of the file from which a failure was saved.
+const SAVED_FROM: &str = "Question: ";
+
 /// The file that replaces the drawn faults, with its results and the number of its seeds.
 pub(super) struct Question {
     file: Script,
+    /// The [fingerprint](Script::fingerprint) of the file as the test has given it.
+    fingerprint: String,
     invariants: Vec<Invariant>,
     /// The last of its expectations are the invariants.
     results: Mutex<FileResults<usize>>,
@@ -58,6 +63,12 @@ impl Question {
         self.file.steps.iter().any(|it| kind_of(&it.action) == kind_of(&step.action))
     }
 
+    /// Whether a failure was saved from another file. That of an earlier release does not say.
+    pub(super) fn has_replaced(&self, saved: &Script) -> bool {
+        let mut fingerprints = saved.story.lines().filter_map(|it| it.strip_prefix(SAVED_FROM));
+        fingerprints.any(|it| it != self.fingerprint)
+    }
+
     /// Prints the summary, and returns it as a failure if it is vacuous. The replay of one seed is spared, because a step
     /// need not take effect on every seed.
     pub(super) fn conclude(&self, is_replay: bool) -> Result<(), Failure> {
@@ -67,8 +78,8 @@ impl Question {
         }
         results.summarise();
         let example = &|it: &Answer| it.missed.first().map(|seed| format!("seed {seed}"));
-        let assumed = self.file.describe_defaults();
-        let lines = Summary { file: &results, seeds: results.tally, assumed, example }.text(true);
+        let lines = Summary { file: &results, script: &self.file, seeds: results.tally, example }
+            .text(true);
         let seeds = count(results.tally, "seed", "seeds");
         let text = format!("{} on {}, {seeds}\n{lines}", results.file, results.log);
         print!("{text}");
@@ -89,6 +100,7 @@ impl Runner {
         if file.has_defaults() {
             self.survey()?;
         }
+        let fingerprint = file.fingerprint();
         let name = &file.name;
         let named = |why| Failure::other(format!("{name}: {why}"));
         let file = file.in_environment(&self.environment());
@@ -98,16 +110,17 @@ impl Runner {
         let mut notes = self.executor.testbed.notes(&file);
         notes.extend(self.replaced_settings(&file));
         notes.extend(self.describe_long_ttl(&file));
+        notes.extend(file.describe_slow_disk().filter(|_| !self.deployed.behaviours.is_empty()));
         let mut results = FileResults::new(name.clone(), &file, notes);
         results.expectations.extend(invariants.iter().map(|Invariant { name, .. }| Answer {
             text: format!("invariant {name:?}"),
             ..Answer::default()
         }));
-        self.question = Some(Question { file, invariants, results: results.into() });
+        self.question = Some(Question { file, fingerprint, invariants, results: results.into() });
         Ok(())
     }
 
-    /// The test's settings and the program's pace, for the keys that a file of schema 9 leaves out.
+    /// The test's settings and the program's pace, for the keys that a file in the short form leaves out.
     fn environment(&self) -> Environment {
         let of_test = &self.deployed.empty;
         let config = of_test.config.all.clone().with_hash_key(None);
@@ -126,7 +139,7 @@ impl Runner {
     fn replaced_settings(&self, file: &Script) -> Vec<String> {
         let Environment { members, config, min_duration, .. } = self.environment();
         let mut notes = Vec::new();
-        if file.members != members {
+        if file.members != members && file.founders().count() != usize::from(members) {
             let own = file.members;
             notes.push(format!("the file has members = {own}, in place of the test's {members}"));
         }
@@ -147,9 +160,16 @@ impl Runner {
         ))
     }
 
-    pub(super) fn scenario_of(&self, Question { file, .. }: &Question, seed: u64) -> Script {
+    pub(super) fn scenario_of(
+        &self,
+        Question { file, fingerprint, .. }: &Question,
+        seed: u64,
+    ) -> Script {
         let mut scenario = file.with_seed(seed).drawn();
-        scenario.story = format!("Seed {seed} of {}. Its test replays this file first.", file.name);
+        scenario.story = format!(
+            "Seed {seed} of {}. Its test replays this file first.\n{SAVED_FROM}{fingerprint}",
+            file.name
+        );
         scenario.name = format!("seed-{seed}");
         // A step need not take effect on every seed.
         scenario.may_miss = true;

@@ -24,6 +24,10 @@ pub(super) enum HasEffect {
     Never,
 }
 
+/// Why a fault of a disk has no effect. A renew alone writes nothing.
+pub(super) const IDLE_DISK: &str =
+    "nothing wrote to the disk; add a herd with `renew_every` and `writes`";
+
 #[expect(clippy::wildcard_enum_match_arm, reason = "a released enum cannot grow")]
 impl World {
     /// Injects the built-in fault of a step.
@@ -201,6 +205,7 @@ impl World {
         match *fault {
             Fault::SlowDisk { member, by, .. } => {
                 let words = format!("its disk takes {} longer", text::span(by.0));
+                self.faults.outcomes.explain(step, IDLE_DISK);
                 self.activate(step, Some(member), fault, &words)
             }
             Fault::FullDisk { member, .. } => {
@@ -208,6 +213,7 @@ impl World {
             }
             Fault::FailSync { member, count, unsynced } => {
                 self.emit_fault(Some(member), fault, &format!("fsyncs to fail: {count}"));
+                self.faults.outcomes.explain(step, IDLE_DISK);
                 let seed = self.machines.draw_for_disk();
                 self.machines.storage(member).disk().fail_syncs(count, unsynced, seed);
                 HasEffect::Later

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use lessor::{MemberId, Request, Ttl};
 
+use super::inject::IDLE_DISK;
 use super::parts::agenda::Due;
 use super::{ClientTask, HostAction, World};
 use crate::fault::{Context, EditStore, Effect, Flap, Injector, Load, Registry, Retry, Trigger};
@@ -174,6 +175,9 @@ impl World {
                     self.faults
                         .outcomes
                         .explain(step, "the member never had that many connections");
+                }
+                if let Disruption::ThrottleDisk { .. } = lasting {
+                    self.faults.outcomes.explain(step, IDLE_DISK);
                 }
                 self.machines.storage_mut(member).take_written();
                 self.deployment.impose(step, member, lasting, self.end_of(span));

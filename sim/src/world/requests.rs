@@ -7,6 +7,7 @@ use lessor::{Instant, LeaseOrder, MemberId, Request, RequestError, Response};
 
 use super::parts::agenda::Due;
 use super::parts::calls::{Call, Caller, Origin, Route};
+use super::parts::guarantees::Renewer;
 use super::parts::herds::Deadline;
 use super::{HostAction, World};
 use crate::env::lessee;
@@ -167,6 +168,11 @@ impl World {
                 (served && matches!(self.steps.target(step), Whom::After(_)), None)
             }
             Caller::Herd(number) => {
+                if let (Ok(Response::Renewed { .. }), Some(guarantees)) =
+                    (answer, &mut self.expectations.guarantees)
+                {
+                    guarantees.handle_renewed(self.run.now(), Renewer::Herd(number));
+                }
                 if let Ok(Response::Granted { ttl, .. } | Response::Renewed { ttl }) = answer
                     && let Some(start) = self.herds.client(number).guarantee_start(sent)
                 {

@@ -106,8 +106,8 @@ impl World {
                 "`times_from` had no effect: no primary was seen within {}{hint}",
                 text::span(waited)
             );
-            // In schema 9 this is the default, also for a host that shows no roles. Its election is due by now.
-            if self.shows_roles() || self.scenario.schema < 9 {
+            // The default applies also to a host that shows no roles. Its election is due by now.
+            if self.shows_roles() || !self.scenario.awaits_primary_by_default() {
                 self.faults.outcomes.report_other(line);
             }
         }

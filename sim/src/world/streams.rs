@@ -49,16 +49,16 @@ impl World {
         founders.get(usize::try_from(turn).ok()?).copied()
     }
 
-    /// Whether a loop's call gets no response from this member's machine. Before schema 9, it fails at once.
+    /// Whether a loop's call gets no response from this member's machine.
     pub(super) fn is_silent_to(&self, number: usize, member: MemberId) -> bool {
-        self.scenario.schema >= 9
+        self.scenario.has_realistic_connections()
             && self.herds.client(number).is_loop()
             && self.power_is_off(member)
     }
 
     /// Whether a herd's client would wait for this member, rather than see at once that it cannot connect.
     pub(super) fn takes_calls_of(&self, number: usize, member: MemberId) -> bool {
-        let is_known = self.scenario.schema < 9 || self.has_joined(member);
+        let is_known = !self.scenario.has_realistic_connections() || self.has_joined(member);
         is_known && (self.machines.is_up(member) || self.is_silent_to(number, member))
     }
 
@@ -98,7 +98,7 @@ impl World {
     }
 
     fn reach(&mut self, member: MemberId) -> Reach {
-        let leaderless_since = self.herds.leaderless_since.remove(&member).unwrap_or(self.now());
+        let leaderless_since = self.herds.leaderless_since.remove(&member);
         let drops = |kind| self.faults.active().has(kind, member);
         let process = self.process_number(member);
         if self.power_is_off(member)
@@ -117,7 +117,10 @@ impl World {
         if !self.parts().follows_log() || self.running_leader().is_some_and(leads) {
             return Reach::Serving { process, leaderless: Duration::ZERO };
         }
-        self.herds.leaderless_since.insert(member, leaderless_since);
-        Reach::Serving { process, leaderless: self.now() - leaderless_since }
+        let timeout = self.scenario.election_timeout();
+        let since =
+            leaderless_since.unwrap_or_else(|| self.now() + self.herds.draw_timeout(timeout));
+        self.herds.leaderless_since.insert(member, since);
+        Reach::Serving { process, leaderless: self.now().saturating_sub(since) }
     }
 }

@@ -6,36 +6,24 @@ use super::Failures;
 use super::page::escaped;
 use crate::campaign::answers::{Answer, Samples, extremes};
 use crate::campaign::files::FileTally;
+use crate::campaign::seeds::Tally;
 use crate::campaign::summary::{Summary, seconds};
-use crate::scenario::Script;
 
 /// Saves one seed that misses each expectation.
 pub(super) fn text(file: &FileTally, failures: &Failures<'_>, all: bool) -> String {
-    let assumed = failures.file.and_then(Script::describe_defaults);
-    Summary {
-        file,
-        seeds: file.tally.seeds.len(),
-        assumed,
-        example: &|it| example(file, failures, it),
-    }
-    .text(all)
+    summary(file, failures, &|it| example(file, failures, it)).text(all)
 }
 
 pub(super) fn html(title: &str, file: &FileTally, failures: &Failures<'_>) -> String {
-    let assumed = failures.file.and_then(Script::describe_defaults);
-    let summary = Summary {
-        file,
-        seeds: file.tally.seeds.len(),
-        assumed,
-        example: &|it| example(file, failures, it),
-    };
+    let example = |it: &Answer| example(file, failures, it);
+    let summary = summary(file, failures, &example);
     let mut page = format!("<h2>{}</h2>\n", escaped(title));
-    for answer in &file.expectations {
+    for (number, answer) in file.expectations.iter().enumerate() {
         let class = if answer.missed.is_empty() && answer.met > 0 { "met" } else { "missed" };
         let _ = writeln!(
             page,
             "<section class=\"{class}\"><h3>{}</h3>",
-            escaped(&summary.result(answer))
+            escaped(&summary.result(number))
         );
         for (sentence, samples) in summary.details(answer) {
             let _ =
@@ -45,6 +33,15 @@ pub(super) fn html(title: &str, file: &FileTally, failures: &Failures<'_>) -> St
         page += "</section>\n";
     }
     format!("{page}<pre>{}</pre>\n", escaped(&summary.steps(true)))
+}
+
+fn summary<'a>(
+    file: &'a FileTally,
+    failures: &Failures<'a>,
+    example: &'a dyn Fn(&Answer) -> Option<String>,
+) -> Summary<'a, Tally> {
+    let script = failures.file.expect("the campaign runs a file");
+    Summary { file, script, seeds: file.tally.seeds.len(), example }
 }
 
 fn example(file: &FileTally, failures: &Failures<'_>, answer: &Answer) -> Option<String> {

@@ -15,7 +15,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 /// The backoff between dials grows by 60% each time, with a jitter of 20%.
 const FIRST_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_BACKOFF: Duration = Duration::from_secs(120);
-/// Linux's first retransmission timeouts, for a SYN and for data on a local network. They double each time.
+/// Linux's first retransmission timeouts, for a SYN and for data on a local network.
 const SYN_RTO: Duration = Duration::from_secs(1);
 const DATA_RTO: Duration = Duration::from_millis(210);
 const MAX_RTO: Duration = Duration::from_secs(120);
@@ -25,7 +25,7 @@ const TIMER_SLACK_MS: u32 = 256;
 /// What a packet finds at a member's address.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Reach {
-    /// The process with this number runs, and has been without a leader for this long.
+    /// The process with this number runs, and has known for this long that it has no leader.
     Serving { process: u64, leaderless: Duration },
     /// The kernel acknowledges packets, but its process does not read them.
     Frozen { process: u64 },
@@ -68,8 +68,10 @@ impl Segment {
         Self { first, next: first }
     }
 
+    /// Since Linux 6.5 the first timeouts do not double, so a SYN goes out again after 1, 2, 3, 4, 5, 7, 11 and 19 s.
     fn back_off_syn(&mut self) {
-        self.wait(self.next - self.first + SYN_RTO, CONNECT_TIMEOUT);
+        let doubled = (self.next - self.first).saturating_sub(3 * SYN_RTO);
+        self.wait(doubled.max(SYN_RTO), CONNECT_TIMEOUT);
     }
 
     /// A loss probe precedes the first timeout, so data goes out again after 0.2, 0.4, 0.8, … 6.7 and 13.4 s.

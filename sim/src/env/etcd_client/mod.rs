@@ -72,9 +72,9 @@ impl Servers {
         Duration::from_secs(5) + 2 * self.election_timeout
     }
 
-    /// The stream requires a leader. A member misses its leader after about one election timeout, and waits three more.
+    /// The stream requires a leader. A member that has missed its leader waits three election timeouts for another.
     fn leader_timeout(self) -> Duration {
-        4 * self.election_timeout
+        3 * self.election_timeout
     }
 }
 

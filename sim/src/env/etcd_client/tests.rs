@@ -96,7 +96,7 @@ fn power_loss_ends_by_timeout_or_by_a_retransmission() {
 
 #[test]
 fn server_ends_a_stream_that_it_cannot_serve() {
-    for (longest, expected) in [(60, (4_000, "no leader")), (1, (17_000, "request timed out"))] {
+    for (longest, expected) in [(60, (3_000, "no leader")), (1, (17_000, "request timed out"))] {
         let outputs = run(0, 30, false, |second, is_own| {
             let leaderless = Duration::from_secs(if is_own { second.min(longest) } else { 0 });
             Reach::Serving { process: 1, leaderless }
@@ -104,6 +104,19 @@ fn server_ends_a_stream_that_it_cannot_serve() {
         assert_eq!(first_break(&outputs), Some(expected));
         assert!(survives(&outputs));
     }
+}
+
+#[test]
+fn dial_follows_the_retries_of_linux() {
+    let mut random = ChaCha8Rng::seed_from_u64(0);
+    let mut channel = Channel::new(Duration::ZERO, 1..=1, false);
+    let mut now = Duration::ZERO;
+    let retries = [(); 8].map(|()| {
+        channel.connect(now, &|_| Reach::Silent, &mut random);
+        now = channel.poll_timeout(None).unwrap();
+        now.as_secs()
+    });
+    assert_eq!(retries, [1, 2, 3, 4, 5, 7, 11, 19]);
 }
 
 #[test]

@@ -12,7 +12,7 @@ use super::clients::{client_faults, client_step, correlated, longest_fault_ms, s
 use super::draw::Draw;
 use super::swarm::faults::Limits;
 use super::{add_stress, step};
-use crate::scenario::behaviour::Behaviour;
+use crate::scenario::behaviour::{Behaviour, Occurrence};
 use crate::scenario::client_fault::{ClientAction, ClientFault, ClientWindow};
 use crate::scenario::deployment::Settings;
 use crate::scenario::operation::{Activity, Procedure, Workload};
@@ -156,9 +156,12 @@ impl Deployed {
         }
     }
 
-    /// Adds the behaviours of etcd that the seed of a user's file draws.
+    /// Adds the behaviours of etcd that the seed of a user's file draws. A transient one is a fault, which only the file
+    /// itself may add.
     pub(crate) fn imitate(&self, file: &mut Script) {
-        let is_wanted = |it: &&Behaviour| !self.leaves_out_kind(it.name);
+        let is_wanted = |it: &&Behaviour| {
+            !self.leaves_out_kind(it.name) && !matches!(it.occurrence, Occurrence::Transient)
+        };
         let wanted = Vec::from_iter(self.behaviours.iter().filter(is_wanted).copied());
         add_behaviours(file, &wanted, file.faults_end());
     }

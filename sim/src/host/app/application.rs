@@ -134,8 +134,9 @@ impl<S: Debug + Send + 'static> AnyApplication for Application<S> {
     fn new_run(self: Arc<Self>) -> Run {
         let value = (self.new_state)();
         let conditions = self.conditions.clone();
-        let state = Arc::new(RunState::new(value, conditions, self.is_exercised.clone()));
         let monitor = self.monitor.map(|new| new());
+        let is_exercised = self.is_exercised.clone();
+        let state = Arc::new(RunState::new(value, conditions, is_exercised, monitor.clone()));
         let network = Arc::new(ClientNetwork::new(monitor.clone()));
         let losable = self.losable.clone();
         let at_end = state.clone();

@@ -20,6 +20,8 @@ pub trait Monitor: Any + Send + Sync {
     fn decoder(self: Arc<Self>, connection: Connection) -> Box<dyn Decoder>;
     /// Compares each client with the cluster's state. Called at the end of the run.
     fn warnings(&self, scope: &Scope<'_>) -> Vec<Warning>;
+    /// Says for each call that has no response yet which client waits for it.
+    fn open_calls(&self) -> Vec<String>;
 }
 
 /// The kind of the warning about a client that returns before it can be judged.

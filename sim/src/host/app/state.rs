@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, TryLockError};
 use std::time::Duration;
 
-use super::monitor::Note;
+use super::monitor::{Monitor, Note};
 use crate::host::{Shared, lock, panics};
 use crate::judge::{Finding, Subject};
 use crate::record::trace::shortened;
@@ -93,6 +93,7 @@ pub(super) struct RunState<S> {
     pub(super) value: Mutex<S>,
     conditions: Vec<Arc<Condition<S>>>,
     is_exercised: Arc<AtomicBool>,
+    monitor: Option<Arc<dyn Monitor>>,
     /// The text of the value, as it was last shown.
     shown: Mutex<String>,
 }
@@ -102,8 +103,15 @@ impl<S: Debug> RunState<S> {
         value: S,
         conditions: Vec<Arc<Condition<S>>>,
         is_exercised: Arc<AtomicBool>,
+        monitor: Option<Arc<dyn Monitor>>,
     ) -> Self {
-        Self { value: Mutex::new(value), conditions, is_exercised, shown: Mutex::default() }
+        Self {
+            value: Mutex::new(value),
+            conditions,
+            is_exercised,
+            monitor,
+            shown: Mutex::default(),
+        }
     }
 
     pub(super) fn finish(&self, shared: &Shared) {
@@ -195,7 +203,9 @@ impl<S: Debug> RunState<S> {
                     member: None,
                     lease: None,
                 };
-                return shared.update(|world| world.application_fails(finding));
+                let open_calls =
+                    self.monitor.as_ref().map(|it| it.open_calls()).unwrap_or_default();
+                return shared.update(|world| world.application_fails(finding, &open_calls));
             }
         }
     }

@@ -13,7 +13,7 @@ use super::recording::MemberRecording;
 use super::{Oracle, entry_after, lease_of};
 use crate::judge::parts::LogPart;
 use crate::judge::{Fact, Property};
-use crate::model::{State, Store, named, text};
+use crate::model::{Store, named, text};
 
 impl Oracle {
     /// Forgets what has ended with a member's previous process.
@@ -100,11 +100,15 @@ impl Oracle {
             self.truncate_local_log(now, member, clock, stored.applied);
         }
         self.replay_recording(now, member);
+        let committed = self.last_committed();
         let model = self.members.entry(member).or_default();
         let mut state = std::mem::take(&mut model.durable);
         if state.applied > stored.applied {
             // The last commit was lost; S4a decides whether that is allowed.
-            state = State::default();
+            let lost = std::mem::take(&mut state);
+            if (self.rolled_back.applied..=committed).contains(&lost.applied) {
+                self.rolled_back = lost;
+            }
         }
         while state.applied < stored.applied
             && let Some(entry) = entry_after(&self.log, state.applied)

@@ -34,6 +34,15 @@ impl Oracle {
         self.members.get(&member).map(|model| &model.durable)
     }
 
+    /// The latest state that any member has handed to its store.
+    pub(crate) fn furthest_stored(&self) -> &State {
+        let stored = self.members.values().map(|model| &model.durable);
+        stored
+            .max_by_key(|it| it.applied)
+            .filter(|it| it.applied >= self.rolled_back.applied)
+            .unwrap_or(&self.rolled_back)
+    }
+
     /// The last index that the member's store has acknowledged.
     #[must_use]
     pub fn persisted(&self, member: MemberId) -> Option<LogIndex> {

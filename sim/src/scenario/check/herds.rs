@@ -152,7 +152,7 @@ fn policy(herd: &file::Herd) -> Result<Policy, Diagnostic> {
 fn has_one_endpoint(herd: &file::Herd, scenario: &Script) -> Result<bool, Diagnostic> {
     let Some(endpoints) = &herd.endpoints else { return Ok(false) };
     let message = if scenario.schema < 9 {
-        "`endpoints` needs schema = 9"
+        "`endpoints` needs schema = 9 or later"
     } else if *endpoints.get_ref() != 1 {
         "`endpoints` can only be 1; leave it out for clients that know all members"
     } else if herd.client.is_none() && herd.renew_every.is_none() {

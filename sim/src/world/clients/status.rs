@@ -4,14 +4,19 @@ use std::sync::PoisonError;
 
 use lessor::{Error, Item, LeaseId, LogIndex, RequestError, Response};
 
+use super::client::Client;
 use super::locks::Wait;
 use super::{Severity, UNRENEWED_LEASE, Warning};
 use crate::judge::{Finding, Subject, Topic};
 use crate::record::tag::Tag;
 use crate::record::trace::Line;
+use crate::scenario::FaultKind;
 use crate::scenario::client_fault::ClientWindow;
 use crate::scenario::operation::Workload;
 use crate::world::World;
+
+/// The most open calls that a failure report lists.
+const LISTED_CALLS: usize = 10;
 
 impl World {
     /// Whether the scenario does nothing but start the clients.
@@ -138,6 +143,11 @@ impl World {
                 severity: Severity::Uncertain,
             }));
         }
+        let is_excused = |name: &str| {
+            let mut clients = self.clients.names.iter().zip(&self.clients.all);
+            clients.any(|(other, client)| other == name && self.is_kept_from_cluster(client))
+        };
+        warnings.retain(|warning| !is_excused(&warning.client));
         summary.warnings = warnings;
         for (name, client) in self.clients.names.iter().zip(&self.clients.all) {
             if client.connected_in.is_some() {
@@ -149,6 +159,19 @@ impl World {
         }
     }
 
+    /// Whether a fault that still lasts keeps a client from being served, so that it could not have recovered.
+    fn is_kept_from_cluster(&self, client: &Client) -> bool {
+        let serves = |member| {
+            let drops = |kind| self.faults.active().has(kind, member);
+            client.cut_off_left(self.now(), member).is_zero()
+                && self.can_lead(member)
+                && !drops(FaultKind::LoseRequests)
+                && !drops(FaultKind::LoseAnswers)
+        };
+        let is_served = !client.is_paused(self.now()) && self.machines.members().any(serves);
+        self.allows_faults() && !self.is_faultless() && !is_served
+    }
+
     /// Shows a change of the application's data, in the terms of its server.
     pub(crate) fn note_write_applied(&mut self, words: String, tag: Tag) {
         if !self.has_ended() {
@@ -158,8 +181,8 @@ impl World {
         }
     }
 
-    /// Ends the run, and records which client waits for which lock.
-    pub(crate) fn application_fails(&mut self, finding: Finding) {
+    /// Ends the run, and records which client waits for which lock, and for which of the `open_calls`.
+    pub(crate) fn application_fails(&mut self, finding: Finding, open_calls: &[String]) {
         if self.has_ended() {
             return;
         }
@@ -172,6 +195,10 @@ impl World {
         let waits = locks.waits();
         let others = waits.filter(|wait| !cycle.contains(wait)).map(describe);
         let mut lines: Vec<_> = others.map(|text| format!("waiting: {text}")).collect();
+        lines.extend(open_calls.iter().take(LISTED_CALLS).map(|call| format!("waiting: {call}")));
+        if let more @ 1.. = open_calls.len().saturating_sub(LISTED_CALLS) {
+            lines.push(format!("waiting: {more} more calls"));
+        }
         if !cycle.is_empty() {
             let steps: Vec<_> = cycle.iter().copied().map(describe).collect();
             lines.insert(0, format!("deadlock: {}", steps.join("; ")));

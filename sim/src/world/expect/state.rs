@@ -81,9 +81,14 @@ impl World {
         }
     }
 
-    /// The state that a member has handed to its store.
+    /// The state that a member, by default the primary, has handed to its store. Without a primary it is the latest of
+    /// any member, because one that has restarted may not have replayed its log yet.
     pub(super) fn store_of(&self, member: Option<MemberId>) -> Option<&State> {
-        self.observers.oracle().stored(member.or_else(|| self.default_member())?)
+        let oracle = self.observers.oracle();
+        match member.or_else(|| self.running_primary()) {
+            Some(member) => oracle.stored(member),
+            None => Some(oracle.furthest_stored()),
+        }
     }
 
     /// The leader, or else the most advanced member, among the running ones if there are any.
@@ -149,6 +154,9 @@ impl World {
         let key = (Renewer::Client(client), lease);
         // A failed renew reports the same deadline again, and stays due.
         let failed = guarantees.due.get(&key).cloned().filter(|(known, _)| Some(*known) == until);
+        if failed.is_none() && until.is_some() {
+            guarantees.handle_renewed(now, key.0);
+        }
         let due = failed.or(until.zip(left.map(|left| now..now + left / 3)));
         guarantees.set(key.0, lease, left.map(|left| now + left));
         guarantees.due.extend(due.map(|due| (key, due)));
@@ -172,19 +180,24 @@ impl World {
         }
     }
 
-    /// Whether a client that has not lapsed is failing to renew. A renew that is merely in flight does not count.
+    /// Whether a client that has not lapsed is failing to renew. A renew that is merely in flight does not count, nor does
+    /// one that is as slow as the last, if that began under the same faults.
     pub(super) fn has_overdue_renew(&self) -> bool {
-        self.renews().iter().any(|renew| renew.end + self.client_timeout() / 2 < self.now())
+        let fault_began = self.begun_faults().map(|(began, _)| began).max().unwrap_or_default();
+        self.renews().iter().any(|(client, renew)| {
+            let due = self.guarantees().next_at_same_pace(*client, fault_began);
+            renew.end.max(due.unwrap_or_default()) + self.client_timeout() / 2 < self.now()
+        })
     }
 
     /// Whether a fault still lasts, and a client that has not lapsed has not renewed since it began.
     pub(super) fn has_untested_client(&self) -> bool {
         self.lasting_fault_began()
-            .is_some_and(|began| self.renews().iter().any(|it| it.start < began))
+            .is_some_and(|began| self.renews().iter().any(|(_, it)| it.start < began))
     }
 
     /// For each lease of a client that has not lapsed, the time from its last successful renew until the next is due.
-    fn renews(&self) -> Vec<Range<Duration>> {
+    fn renews(&self) -> Vec<(Renewer, Range<Duration>)> {
         let guarantees = self.guarantees();
         let min_ttl = self.scenario.config.slowest().min_ttl.as_duration();
         let mut renews = Vec::new();
@@ -193,10 +206,11 @@ impl World {
                 let interval =
                     self.scenario.herd_of(lease).map(|herd| herd.renew_interval(min_ttl));
                 let due = self.herds.renew_due(self.now(), number).zip(interval);
-                renews.extend(due.map(|(due, interval)| due.saturating_sub(interval)..due));
+                renews
+                    .extend(due.map(|(due, interval)| (client, due.saturating_sub(interval)..due)));
             } else {
                 let own = guarantees.due.iter().filter(|((of, _), _)| *of == client);
-                renews.extend(own.map(|(_, (_, renew))| renew.clone()));
+                renews.extend(own.map(|(_, (_, renew))| (client, renew.clone())));
             }
         }
         renews

@@ -21,7 +21,7 @@ impl World {
     }
 
     /// The harmful steps so far, each with the time at which it began.
-    fn begun_faults(&self) -> impl Iterator<Item = (Duration, &ScriptStep)> {
+    pub(super) fn begun_faults(&self) -> impl Iterator<Item = (Duration, &ScriptStep)> {
         let steps = self
             .faults
             .outcomes

@@ -12,6 +12,8 @@ pub(crate) struct Guarantees {
     /// For each guard of a built-in client or an application: its deadline on its own clock, and the time from its
     /// last renew to its next.
     pub(crate) due: BTreeMap<(Renewer, LeaseId), (Instant, Range<Duration>)>,
+    /// The time between each client's last two successful renews.
+    paces: BTreeMap<Renewer, Range<Duration>>,
     by_end: BTreeSet<Lapse>,
     /// The first lapse of each client.
     lapses: BTreeMap<Renewer, Lapse>,
@@ -46,6 +48,16 @@ impl Guarantees {
             self.ends.insert((client, lease), at);
             self.by_end.insert(Lapse { at, client, lease });
         }
+    }
+
+    pub(crate) fn handle_renewed(&mut self, now: Duration, client: Renewer) {
+        self.paces.entry(client).and_modify(|pace| *pace = pace.end..now).or_insert(now..now);
+    }
+
+    /// When a client's next renew succeeds if it keeps its pace, provided that it has shown that pace `since` then.
+    pub(crate) fn next_at_same_pace(&self, client: Renewer, since: Duration) -> Option<Duration> {
+        let pace = self.paces.get(&client).filter(|pace| pace.start >= since)?;
+        Some(pace.end + (pace.end - pace.start))
     }
 
     /// Ends a guarantee early, because its client is told that the lease is gone.

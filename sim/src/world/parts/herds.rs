@@ -6,6 +6,7 @@ use std::time::Duration;
 use lessor::driver::CallError;
 use lessor::{Instant, LeaseId, MemberId};
 use rand_chacha::ChaCha8Rng;
+use rand_chacha::rand_core::Rng as _;
 
 use super::agenda::Slot;
 use super::random::Stream;
@@ -20,7 +21,7 @@ pub(crate) struct Herds {
     guards: BTreeMap<usize, (u64, MemberId, Deadline)>,
     /// The timer of each client that renews on a stream.
     pub(crate) stream_timers: BTreeMap<usize, Slot>,
-    /// Since when each member has run without a leader, as far as such clients have looked.
+    /// When each member without a leader notices that, as far as such clients have looked.
     pub(crate) leaderless_since: BTreeMap<MemberId, Duration>,
     /// The turn of each herd's next client, by the herd's first lease.
     turns: BTreeMap<LeaseId, u64>,
@@ -66,6 +67,11 @@ impl Herds {
             .start_etcd(now, servers, &mut self.random)
             .expect("it is streaming");
         (etcd.poll(now, reach, &mut self.random), etcd.poll_timeout(now))
+    }
+
+    /// Draws how long a member takes to miss its leader, which is one to two election timeouts.
+    pub(crate) fn draw_timeout(&mut self, election_timeout: Duration) -> Duration {
+        election_timeout * (1_000 + self.random.next_u32() % 1_000) / 1_000
     }
 
     pub(crate) fn client(&self, number: usize) -> &Lessee {

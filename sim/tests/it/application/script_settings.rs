@@ -7,7 +7,7 @@ use std::time::Duration;
 use lessor::concurrency::Session;
 use lessor_sim::scenario::Script;
 use lessor_sim::{Failure, Simulation};
-use test_support::printed::assert_prints;
+use test_support::printed::{assert_prints, ran_with_warnings_captured};
 
 use super::SECOND;
 
@@ -188,6 +188,29 @@ fn invariants_are_counted_by_part_of_a_range() {
         let test = holder(directory.path(), Duration::ZERO, 15 * SECOND).finally("ends", |_| true);
         test.script(outage(", for = '1s..30s'")).seeds(0..8).try_run().unwrap_err();
     });
+}
+
+#[test]
+fn saved_seed_of_another_question_is_skipped() {
+    if ran_with_warnings_captured() {
+        return;
+    }
+    let directory = tempfile::tempdir().unwrap();
+    let test = |text: &str, seeds| {
+        holder(directory.path(), Duration::ZERO, 15 * SECOND)
+            .script(script(text))
+            .seeds(seeds)
+            .try_run()
+    };
+    let wide = "schema = 10\nstep = [{ kill = { member = 'all', for = '16s..30s' } }]";
+    let narrow = wide.replace("16s..30s", "1s..2s");
+    let failure = test(wide, 0..1).unwrap_err();
+    test(&narrow, 0..1).unwrap();
+    test(&format!("# The same question.\n{}", wide.replace(" = ", "=")), 0..0).unwrap_err();
+    // Release 0.1.9 did not record the question.
+    let unmarked = saved(&failure).replace("# Question: ", "# ");
+    std::fs::write(failure.scenario().unwrap(), unmarked).unwrap();
+    test(&narrow, 0..1).unwrap_err();
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::{edited, file, fuzz, on};
+use super::{edited, file, fuzz, on, short};
 use crate::file_campaign::Directory;
 
 #[test]
@@ -21,6 +21,29 @@ fn second_fault_of_a_kind_needs_its_own_effect() {
         let printed = fuzz(&text, 1, 6);
         assert_eq!(printed.matches("took effect in 0 of 1").count(), 1, "{printed}");
         fuzz(&format!("may_miss = true\n{text}"), 1, 0);
+    }
+}
+
+#[test]
+fn fault_of_an_idle_disk_says_what_is_missing() {
+    for fault in [
+        "slow-disk = { by = '7s',",
+        "fail-sync = { count = 1,",
+        "throttle-disk = { bytes_per_second = 9000,",
+    ] {
+        let text = short(&format!(
+            "members = 1\nherd = [{{ leases = 2, ttl = '15s', client = 'etcd' }}]\nstep = [{{ {fault} member = 1 }} }}]"
+        ));
+        assert!(
+            fuzz(&text, 1, 6).contains("no effect: nothing wrote to the disk; add a herd"),
+            "{fault}"
+        );
+        let writer = edited(
+            &text,
+            "herd = [",
+            "herd = [{ leases = 1, ttl = '15s', renew_every = '1s', writes = true }, ",
+        );
+        assert!(!fuzz(&writer, 1, 0).contains("no effect"), "{fault}");
     }
 }
 
@@ -93,7 +116,7 @@ fn failover_time_agrees_with_the_events() {
         ["least_ms", "median_ms", "most_ms", "slowest_seed"].map(|it| delays[it].as_u64().unwrap());
     assert_eq!(figures, [times[0].0, times[3].0, times[6].0, times[6].1]);
     assert_eq!(
-        printed.matches("became true after the fault in line 7: least 1.").count(),
+        printed.matches("became true after the kill in line 7: least 1.").count(),
         1,
         "{printed}"
     );

@@ -2,7 +2,9 @@
 
 use lessor_sim::scenario::Script;
 
-use super::{LOGS, assert_missed, clean, edited, file, fuzz, line, on, replay, schema_8, shipped};
+use super::{
+    LOGS, assert_missed, clean, edited, file, fuzz, line, on, replay, schema_8, shipped, short,
+};
 use crate::file_campaign::Directory;
 
 /// The expected losses are those of real clusters, in docs/reference/measurements.md.
@@ -57,6 +59,18 @@ fn shipped_sessions_survive_each_fault() {
             }
         }
     }
+}
+
+#[test]
+fn deaf_follower_costs_a_few_short_sessions() {
+    let text = short(
+        "herd = [{ leases = 60, ttl = '8s', client = 'etcd', pings = true }]\nlog.name = 'modelled'\n\
+         step = [{ block = { from = 'leader', to = 'follower', for = '8s' } }]\nexpect = [{ lapsed = 0 }]",
+    );
+    let printed = fuzz(&text, 12, 1);
+    let lapsed = printed.split_once("clients that lapsed: ").unwrap().1.split(' ').next().unwrap();
+    assert!((1..100).contains(&lapsed.parse().unwrap()), "{printed}");
+    fuzz(&edited(&text, "ttl = '8s'", "ttl = '10s'"), 12, 0);
 }
 
 #[test]

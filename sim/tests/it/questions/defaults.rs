@@ -1,18 +1,14 @@
-//! What a file of schema 9 leaves out.
+//! What a file in the short form leaves out.
 
 use lessor_sim::scenario::{Script, Span};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
 
-use super::{assert_missed, clean, edited, fuzz, line, replay, shipped};
+use super::{assert_missed, clean, edited, fuzz, line, replay, shipped, short};
 use crate::file_campaign::Directory;
 
 const HERD: &str = "herd = [{ leases = 3, ttl = '6s', renew_every = '1s' }]";
 const KILL: &str = "{ kill = { member = 'leader', for = '3s' } }";
-
-fn short(body: &str) -> String {
-    format!("schema = 9\n{body}")
-}
 
 #[test]
 fn summary_says_what_was_assumed() {
@@ -20,13 +16,13 @@ fn summary_says_what_was_assumed() {
     for (body, assumed) in [
         (
             &*twice,
-            "a cluster of 3; log raft as in lessor-server; election timeout 1s; clients start over 1s; kill at 2s..5s; end at 26s..32s\n",
+            "a cluster of 3; log raft as in lessor-server; election timeout 1s; clients start over 1s; end at 25s..32s\n",
         ),
         (
             &format!("{HERD}\nstep = [{{ pause = {{ member = 'all' }} }}]"),
-            "pause at 2s..5s; end at 19s..22s\n",
+            "over 1s; end at 19s..22s\n",
         ),
-        (&format!("{twice}\nexpect = [{{ within = '40s', leases = 3 }}]"), "end at 47s..53s\n"),
+        (&format!("{twice}\nexpect = [{{ within = '40s', leases = 3 }}]"), "end at 46s..53s\n"),
         // The TTL is raised to 6 s.
         (
             "log.election_timeout = '4s'\nherd = [{ leases = 1, ttl = '1s', client = 'etcd' }]",
@@ -36,10 +32,7 @@ fn summary_says_what_was_assumed() {
             "herd = [{ leases = 1, ttl = '3s..6s', client = 'etcd' }]",
             "over 1s..2s; end at 12s..19s\n",
         ),
-        (
-            "step = [{ depose = {} }]",
-            "log modelled; election timeout 1s; depose at 3.333s..13.332s",
-        ),
+        ("step = [{ depose = {} }]", "log modelled; election timeout 1s; end at 28.333s..38.332s"),
         ("log.name = 'local'", "assumed: a cluster of 1; end at 25s\n"),
     ] {
         let printed = fuzz(&short(body), 1, 0);
@@ -56,6 +49,35 @@ fn within_counts_from_the_last_step() {
     assert_missed(&edited(&text, "within = '6s'", "within = '300ms'"), "no member is primary");
     assert!(fuzz(&text, 1, 0).contains("expect = { within = \"6s\", primary = \"any\" } was met"));
     clean(&short(&format!("{HERD}\nexpect = [{{ lease = 1000, remaining_at_least = '4s' }}]")), 0);
+}
+
+#[test]
+fn member_that_joins_is_added_to_the_founders() {
+    let text = short(&format!(
+        "{HERD}\nstep = [{{ join = {{ member = 4 }} }}, {{ leave = {{ member = 'leader' }} }}]\nexpect = [{{ lapsed = 0 }}]"
+    ));
+    for text in [&text, &edited(&text, "schema = 10", "schema = 9")] {
+        assert!(fuzz(text, 1, 0).contains("assumed: a cluster of 3;"));
+    }
+    for refused in [format!("{text}\nmembers = 3"), edited(&text, "join", "crash")] {
+        let error = Script::from_toml("x", &refused).unwrap_err().to_string();
+        assert!(error.contains("there is no member 4"), "{error}");
+    }
+}
+
+#[test]
+fn run_of_one_file_says_that_it_was_one_draw() {
+    let drawn = short(&format!("step = [{KILL}]"));
+    let stated = edited(&drawn, "{ kill", "{ at = '1s', kill");
+    let here = Directory::with(&[("a.toml", &drawn), ("b.toml", &stated)]);
+    for arguments in ["a.toml", "run a.toml"] {
+        let printed = here.sim(arguments, 0);
+        let command = printed.split_once("one draw").unwrap().1.lines().nth(1).unwrap();
+        assert!(command.ends_with("lessor-sim fuzz a.toml"), "{printed}");
+    }
+    for arguments in ["run b.toml", "run ."] {
+        assert!(!here.sim(arguments, 0).contains("one draw"));
+    }
 }
 
 #[test]
@@ -185,7 +207,7 @@ fn miss_is_brief_and_shows_its_cause() {
     let after = |start| printed.split_once(start).unwrap().1.split_whitespace().next().unwrap();
     let saved = after("for example in ");
     for key in [
-        "schema = 9",
+        "schema = 10",
         "members = 3",
         "name = \"raft\"",
         "over = \"10s\"",

@@ -177,7 +177,7 @@ fn condition_that_became_true_before_the_fault_is_not_still_false() {
     );
     let printed = sim("fuzz --seeds 8", &text, 1);
     assert!(
-        printed.contains("fault in line 6, in ") && !printed.contains("still false"),
+        printed.contains("crash in line 6, in ") && !printed.contains("still false"),
         "{printed}"
     );
 }

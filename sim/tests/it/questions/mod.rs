@@ -11,6 +11,7 @@ mod clients;
 mod defaults;
 mod edges;
 mod laws;
+mod moments;
 mod notes;
 mod ranges;
 
@@ -24,6 +25,10 @@ fn file(body: &str) -> String {
 
 fn schema_8(body: &str) -> String {
     edited(&file(body), "schema = 7", "schema = 8")
+}
+
+fn short(body: &str) -> String {
+    format!("schema = 10\n{body}")
 }
 
 fn on(log: &str, text: &str) -> String {
@@ -148,6 +153,19 @@ fn without_a_leader_a_running_member_is_read() {
     );
     assert_missed(&text, "lease 7 is absent");
     clean(&edited(&text, "present", "member = 1, present"), 0);
+}
+
+#[test]
+fn outage_hides_no_lease() {
+    let text = short(
+        "step = [{ at = '1s', grant = { lease = 7, ttl = '20s', answer = 'ok' } },\n\
+         { at = '1.5s', crash = { member = 'all', for = '2s' } }]\n\
+         expect = [{ from = '1.2s', to = '15s', lease = 7, present = true }]",
+    );
+    for seed in 0..4 {
+        clean(&text, seed);
+    }
+    assert_missed(&edited(&text, "present", "member = 1, present"), "lease 7 is absent");
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Files with stated times that could mislead, each beside the most similar one that does not.
 
-use super::{edited, fuzz, on, schema_8};
+use super::{edited, fuzz, on, schema_8, short};
 use crate::file_campaign::Directory;
 
 const LAPSED: &str = "expect = [{ at = '20s', lapsed = 0 }]";
@@ -11,10 +11,15 @@ fn assert_note(body: &str, note: &str, edits: &[(&str, &str)]) {
     let text = schema_8(&format!(
         "herd = [{{ leases = 2, ttl = '2m', client = 'etcd' }}]\n{body}\n{LAPSED}"
     ));
-    let printed = fuzz(&text, 1, 0);
+    assert_note_of_file(&text, note, edits);
+}
+
+#[track_caller]
+fn assert_note_of_file(text: &str, note: &str, edits: &[(&str, &str)]) {
+    let printed = fuzz(text, 1, 0);
     assert!(printed.contains(note), "{printed}");
     for (from, to) in edits {
-        let printed = fuzz(&edited(&text, from, to), 1, 0);
+        let printed = fuzz(&edited(text, from, to), 1, 0);
         assert!(!printed.contains(note), "{to}: {printed}");
     }
 }
@@ -45,6 +50,88 @@ fn fixed_moment() {
         "step = [{ at = '9s', kill = { member = 2 } }]",
         "with at = \"9s\" in line 7",
         &edits,
+    );
+}
+
+#[test]
+fn fixed_moment_for_a_lock() {
+    let text = short(
+        "step = [{ recipe = { op = 'campaign' } }, { recipe = { client = 'app-2', op = 'campaign' } },\n\
+         { at = '+8s', client = { client = 'app-1', action = 'kill' } }]\nexpect = [{ lock = 'x', holder = 'app-2' }]",
+    );
+    let note = "with at = \"+8s\" in line 3, every seed hits app-1 at the same moment";
+    assert_note_of_file(&text, note, &[("+8s", "+8s..12s"), ("at = '+8s', ", "")]);
+}
+
+#[test]
+fn fault_precedes_the_clients() {
+    let text = short(
+        "herd = [{ leases = 4, ttl = '30s', client = 'etcd' }]\n\
+         step = [{ at = '2s', kill = { member = 'all', for = '1s' } }]\nexpect = [{ lapsed = 0 }]",
+    );
+    let edits = [("'2s'", "'10s'"), ("'etcd'", "'etcd', over = '10s'"), ("at = '2s', ", "")];
+    assert_note_of_file(
+        &text,
+        "before all clients are running, at 10s; leave out each `at`",
+        &edits,
+    );
+}
+
+#[test]
+fn old_schema_spares_loops() {
+    let text = schema_8(&format!(
+        "herd = [{{ leases = 2, ttl = '2m', renew_every = '2s' }}]\n\
+         step = [{{ at = '5s', crash = {{ member = 2 }} }}]\n{LAPSED}"
+    ));
+    let edits = [
+        ("schema = 8", "schema = 9"),
+        ("crash", "kill"),
+        ("renew_every = '2s'", "client = 'etcd'"),
+        ("members", "may_miss = true\nmembers"),
+        ("lapsed = 0", "leases = 2"),
+    ];
+    assert_note_of_file(&text, "before schema 9, loops do not see the `crash`", &edits);
+    assert_note_of_file(&on("raft", &edited(&text, "crash", "join")), "the `join`", &[]);
+}
+
+#[test]
+fn answer_names_its_server() {
+    let text = short(
+        "members = 1\nherd = [{ leases = 1, ttl = '15s', renew_every = '1s', writes = true }]\n\
+         step = [{ slow-disk = { member = 1, by = '1s', for = '2s' } }]\nexpect = [{ lapsed = 0 }]",
+    );
+    let kill = ("slow-disk = { member = 1, by = '1s',", "kill = { member = 1,");
+    assert_note_of_file(&text, "the `slow-disk` in line 4, etcd loses more sessions", &[kill]);
+    let modelled = ("members = 1", "members = 1\nlog.name = 'modelled'");
+    assert_note_of_file(&text, "\n  predicts: lessor-server, not etcd\n", &[modelled]);
+}
+
+#[test]
+fn slow_client_is_not_failing() {
+    let text = short(
+        "members = 1\nherd = [{ leases = 4, ttl = '12s', renew_every = '2s', writes = true, timeout = '5s' }]\n\
+         step = [{ slow-disk = { member = 1, by = '2s' } }]\nexpect = [{ lapsed = 0 }]",
+    );
+    let printed = fuzz(&text, 6, 0);
+    assert!(!printed.contains("may lapse later"), "{printed}");
+    let stopped = edited(
+        &text,
+        "} }]\nexpect = [{",
+        "} }, { at = '+30s', pause = { member = 1 } }]\nexpect = [{ within = '3s',",
+    );
+    assert!(fuzz(&edited(&stopped, "'12s'", "'60s'"), 1, 0).contains("still failing to renew"));
+}
+
+#[test]
+fn modelled_leader_stays_for_any_named_primary() {
+    let text = schema_8(
+        "step = [{ at = '2s', slow-disk = { member = 'leader', by = '8s' }, as = 'slow' },\n\
+         { at = '3s', grant = { ttl = '1m' } }]\nexpect = [{ at = '19s', primary = 'slow' }]",
+    );
+    assert_note_of_file(
+        &text,
+        "the modelled leader stays",
+        &[("primary = 'slow'", "primary = 'any'")],
     );
 }
 

@@ -12,6 +12,7 @@ fn fixtures_round_trip_with_any_seed() {
         include_str!("../../fixtures/scenario-7.toml"),
         include_str!("../../fixtures/scenario-8.toml"),
         include_str!("../../fixtures/scenario-9.toml"),
+        include_str!("../../fixtures/scenario-10.toml"),
     ] {
         let script = Script::from_toml("x", text).unwrap();
         assert_eq!(script.to_toml(), text);

@@ -5,7 +5,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use lessor::LogIndex;
+use lessor_etcd::NodeLimits;
 use lessor_etcd::proto::etcdserverpb::LeaseGrantRequest;
+use lessor_etcd::proto::v3lockpb::LockRequest;
 use lessor_sim::server::{Connection, ConnectionEnd, Note, NoteKind, Observation};
 use tonic::{Code, Status};
 
@@ -46,8 +48,7 @@ impl Calls {
         let caller = &self.connection.caller;
         lock(&self.record).handle_request(caller.elapsed(), call.id, message);
         sent.into_iter().for_each(|note| self.show(note));
-        if call.rpc.method == "LeaseGrant" {
-            let LeaseGrantRequest { ttl, .. } = describe::decode(message.unwrap_or_default());
+        if let Some(ttl) = requested_ttl(&call.rpc.method, message) {
             caller.observe(&Observation::Grant(Duration::from_secs(
                 ttl.try_into().unwrap_or_default(),
             )));
@@ -128,5 +129,17 @@ impl Calls {
 
     fn show(&self, note: Note) {
         self.connection.caller.observe(&Observation::Call(note));
+    }
+}
+
+/// The TTL in seconds of the lease that a request asks for. A lock or a campaign without a lease gets one from the server.
+fn requested_ttl(method: &str, message: Option<&[u8]>) -> Option<i64> {
+    match method {
+        "LeaseGrant" => {
+            Some(describe::decode::<LeaseGrantRequest>(message.unwrap_or_default()).ttl)
+        }
+        "Lock" | "Campaign" => (describe::decode::<LockRequest>(message?).lease == 0)
+            .then(|| NodeLimits::default().lock_ttl),
+        _ => None,
     }
 }

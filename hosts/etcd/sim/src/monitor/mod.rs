@@ -113,6 +113,23 @@ impl Monitor for EtcdMonitor {
         warnings.retain(|it| seen.insert((it.client.clone(), it.kind.clone())));
         warnings
     }
+
+    fn open_calls(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        for Followed { caller, record } in lock(&self.processes).values() {
+            let record = lock(record);
+            for call in record.calls.values().filter(|it| !it.has_response && caller.is_alive()) {
+                lines.push(format!(
+                    "{} has had no response to `{}` from member-{} since {:.3?}",
+                    caller.name(),
+                    call.describe(),
+                    call.connection.member,
+                    call.sent_at
+                ));
+            }
+        }
+        lines
+    }
 }
 
 /// Records the writes that a member applies. The first member to apply a revision shows it in the trace.

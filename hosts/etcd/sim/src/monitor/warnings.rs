@@ -237,12 +237,11 @@ impl Comparison<'_> {
                 && self.record.is_waiting(**id)
                 && !call.connection.is_open()
         };
-        let (_, Call { connection, method, last_request, sent_at, .. }) =
+        let (_, call @ Call { connection, sent_at, .. }) =
             self.record.calls.iter().find(is_stuck)?;
-        let call = format!("{method} {}", describe::request(method, last_request).text);
         let text = format!(
             "waits for `{}` on a dead connection to member-{}. Set `with_keep_alive` or `with_tcp_keepalive`, or give the call a timeout",
-            call.trim_end(),
+            call.describe(),
             connection.member
         );
         Some(self.warning(DEAD_CONNECTION, *sent_at, text))

@@ -17,6 +17,7 @@ mod library;
 mod mistakes;
 mod on_etcd;
 mod outage;
+mod questions;
 mod reports;
 mod scripts;
 mod warnings;

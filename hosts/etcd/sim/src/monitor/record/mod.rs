@@ -58,7 +58,15 @@ pub(super) struct Call {
     pub(super) requests: u64,
     /// When the client began to wait: the time of its first request after a response, or of the call's first request.
     pub(super) sent_at: Duration,
-    has_response: bool,
+    pub(super) has_response: bool,
+}
+
+impl Call {
+    /// The method, with what its last request is about.
+    pub(super) fn describe(&self) -> String {
+        let subject = describe::request(&self.method, &self.last_request).text;
+        format!("{} {subject}", self.method).trim_end().to_owned()
+    }
 }
 
 pub(super) struct Hold {
