@@ -1,9 +1,8 @@
-//! Finds when a failure was decided. At many points, the run is kept up to that point and continued
-//! from many seeds. Each continuation is called a future. The failure was decided where the share
-//! of failing futures rises.
+//! Finds when a failure was decided. The run is kept up to a point, and continued from many seeds.
+//! Each continuation is called a future. The failure was decided where the share of failing futures
+//! rises. A bisection finds that point; if there is none, a sweep measures the whole run.
 
 use std::collections::BTreeSet;
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -38,9 +37,11 @@ impl Moment {
 
 /// The maximum number of futures per point.
 pub const FUTURES: u32 = 64;
-/// If this many futures agree, no more are tried.
-const FIRST: u32 = 16;
-/// The number of points in the first pass.
+/// A point gets more futures in these stages, until its share is clear.
+const STAGES: [u32; 3] = [8, 16, FUTURES];
+/// The simulator's timers have this resolution, so the bisection ends there.
+const TICK: Duration = Duration::from_millis(1);
+/// The number of points in the sweep's first pass, and the most in a bisection.
 const MOMENTS: usize = 40;
 /// The number of points that each refinement adds within the steepest rise.
 const POINTS_PER_REFINEMENT: u32 = 8;
@@ -48,6 +49,13 @@ const POINTS_PER_REFINEMENT: u32 = 8;
 const REFINEMENTS: u32 = 3;
 /// How long a future runs past the time of the failure, unless the failure was found at the end.
 const BEHIND: Duration = Duration::from_secs(10);
+
+/// The measured points, in order of time.
+pub(crate) struct Curve {
+    pub(crate) moments: Vec<Moment>,
+    /// Whether the bisection has found no deciding point, so that these are the sweep's.
+    pub(crate) is_sweep: bool,
+}
 
 /// Implements [`why`].
 pub(crate) fn measure(
@@ -57,7 +65,7 @@ pub(crate) fn measure(
     jobs: Option<u16>,
     interrupted: &Arc<AtomicBool>,
     done: impl Fn() + Sync,
-) -> Vec<Moment> {
+) -> Curve {
     let mut scenario = scenario.clone();
     let goal = fingerprint(first);
     let violation = first.violations.first();
@@ -72,48 +80,80 @@ pub(crate) fn measure(
         Some(miss) if violation.is_none() => scenario.expect_only(miss.id),
         Some(_) | None => scenario.expects.clear(),
     }
-    let scenario = &scenario;
-    let running = || !interrupted.load(Ordering::Relaxed);
-    let look = |moments: &[Duration]| {
-        let measured = pool::map(jobs, &coarse_to_fine(moments), interrupted, |_, at| {
-            let at = *at;
-            let fails = |seed: &u64| {
-                let future = future(scenario, at.saturating_sub(origin), *seed);
-                let fork = Some(Fork { at, seed: *seed });
-                let give_up = Some(interrupted.clone());
-                let options = Options { fork, until, give_up, ..Options::default() };
-                fails_like(&testbed.run(&future, Job::Verdict(&options)), &goal, first)
-            };
-            let count = |seeds: RangeInclusive<u32>| {
-                let failed = seeds.map(u64::from).take_while(|_| running()).filter(fails).count();
-                u32::try_from(failed).unwrap_or(FUTURES)
-            };
-            let mut futures = FIRST;
-            let mut failed = count(1..=FIRST);
-            if failed > 0 && failed < FIRST {
-                futures = FUTURES;
-                failed += count(FIRST + 1..=FUTURES);
-            }
-            done();
-            // Cancelled futures would count as passing.
-            running().then_some(Moment { at, futures, failed })
-        });
-        measured.into_iter().flatten().collect::<Vec<_>>()
+    let fails = |at: Duration, seed: u64| {
+        let future = future(&scenario, at.saturating_sub(origin), seed);
+        let fork = Some(Fork { at, seed });
+        let give_up = Some(interrupted.clone());
+        let options = Options { fork, until, give_up, ..Options::default() };
+        fails_like(&testbed.run(&future, Job::Verdict(&options)), &goal, first)
     };
-    let mut absolute = scenario.clone();
-    absolute.postpone(origin);
-    let mut moments = look(&moments(&absolute, failed_at));
-    moments.sort_by_key(|moment| moment.at);
-    for _ in 0..REFINEMENTS {
+    let is_running = || !interrupted.load(Ordering::Relaxed);
+    let sample = |at: Duration, is_clear: &dyn Fn(Moment) -> bool| {
+        let mut moment = Moment { at, futures: 0, failed: 0 };
+        for futures in STAGES {
+            let seeds = Vec::from_iter(moment.futures + 1..=futures);
+            let results = pool::map(jobs, &seeds, interrupted, |_, it| fails(at, (*it).into()));
+            moment.futures = futures;
+            moment.failed += results.into_iter().map(u32::from).sum::<u32>();
+            if is_clear(moment) {
+                break;
+            }
+        }
+        done();
+        // Cancelled futures would count as passing.
+        is_running().then_some(moment)
+    };
+    let steps = BTreeSet::from_iter(scenario.steps.iter().map(|step| origin + step.at));
+    let moments = bisect(&sample, &steps, failed_at);
+    let is_sweep = decisive(&moments).is_none() && is_running();
+    Curve { moments: if is_sweep { sweep(&sample, &steps, failed_at) } else { moments }, is_sweep }
+}
+
+/// Runs the futures of a point until the predicate holds. Returns `None` after an interruption.
+type Sample<'a> = dyn Fn(Duration, &dyn Fn(Moment) -> bool) -> Option<Moment> + 'a;
+
+/// Halves the interval of the decisive rise, for as long as there is one.
+fn bisect(sample: &Sample<'_>, steps: &BTreeSet<Duration>, failed_at: Duration) -> Vec<Moment> {
+    // The margin is two standard errors of the share, at their largest.
+    let differs_from = |share: u32| {
+        move |moment: Moment| moment.share().abs_diff(share).pow(2) * moment.futures >= 100 * 100
+    };
+    let ends = BTreeSet::from([Duration::ZERO, failed_at]);
+    let mut moments =
+        Vec::from_iter(ends.into_iter().map_while(|at| sample(at, &differs_from(50))));
+    while let Some((before, after)) = decisive(&moments)
+        && after.at - before.at > TICK
+        && moments.len() < MOMENTS
+    {
+        // Steps are the likeliest causes, so they come first, and then the moment before the step that is left.
+        let inside = Vec::from_iter(steps.range(before.at + TICK..after.at));
+        let at = match inside.get(inside.len() / 2) {
+            Some(step) => **step,
+            None if steps.contains(&after.at) => after.at - TICK,
+            None => (before.at + after.at) / 2,
+        };
+        let Some(moment) = sample(at, &differs_from(before.share().midpoint(after.share()))) else {
+            break;
+        };
+        moments.insert(moments.partition_point(|it| it.at < at), moment);
+    }
+    moments
+}
+
+/// Measures points all over the run, and then more of them within the steepest rise.
+fn sweep(sample: &Sample<'_>, steps: &BTreeSet<Duration>, failed_at: Duration) -> Vec<Moment> {
+    let all_agree = |it: Moment| it.futures > STAGES[0] && it.failed.is_multiple_of(it.futures);
+    let mut points = spread(steps, failed_at);
+    let mut moments = Vec::new();
+    for _ in 0..=REFINEMENTS {
+        moments.extend(coarse_to_fine(&points).into_iter().map_while(|at| sample(at, &all_agree)));
+        moments.sort_by_key(|moment| moment.at);
         let Some((before, after)) = steepest(&moments) else { break };
         let step = (after.at - before.at) / (POINTS_PER_REFINEMENT + 1);
-        if step < Duration::from_millis(1) {
+        if step < TICK {
             break;
         }
-        let closer: Vec<_> =
-            (1..=POINTS_PER_REFINEMENT).map(|number| before.at + step * number).collect();
-        moments.extend(look(&closer));
-        moments.sort_by_key(|moment| moment.at);
+        points = (1..=POINTS_PER_REFINEMENT).map(|number| before.at + step * number).collect();
     }
     moments
 }
@@ -143,9 +183,9 @@ fn coarse_to_fine(moments: &[Duration]) -> Vec<Duration> {
     numbered.into_iter().map(|(_, at)| *at).collect()
 }
 
-/// The points to measure: the times of steps, and others in between.
-fn moments(scenario: &Script, until: Duration) -> Vec<Duration> {
-    let steps = scenario.steps.iter().map(|step| step.at).filter(|at| *at < until);
+/// The first points of the sweep: the times of steps, and others in between.
+fn spread(steps: &BTreeSet<Duration>, until: Duration) -> Vec<Duration> {
+    let steps = steps.range(..until).copied();
     let mut moments: BTreeSet<Duration> = steps.chain([Duration::ZERO, until]).collect();
     let few = u32::try_from(MOMENTS.saturating_sub(moments.len())).unwrap_or(0);
     moments.extend((1..=few).map(|number| until * number / (few + 1)));
@@ -198,18 +238,46 @@ mod tests {
     }
 
     #[test]
-    fn moments_include_step_times() {
-        let scenario = crate::generate::for_cluster(17);
+    fn sweep_includes_step_times() {
         let until = Duration::from_secs(40);
-        let moments = moments(&scenario, until);
-        assert!(moments.len() <= MOMENTS && moments.is_sorted() && moments.last() == Some(&until));
-        let mut short = scenario;
-        short.steps.truncate(3);
-        let few = super::moments(&short, until);
-        let steps = &short.steps;
-        assert!(
-            few.len() > 30 && steps.iter().all(|step| few.contains(&step.at) || step.at >= until)
-        );
+        let many = spread(&(0..500).map(|it| TICK * 99 * it).collect(), until);
+        assert!(many.len() <= MOMENTS && many.is_sorted() && many.last() == Some(&until));
+        let steps = BTreeSet::from([TICK * 7, TICK * 1_234, until * 2]);
+        let few = spread(&steps, until);
+        assert!(few.len() > 30 && steps.iter().all(|at| few.contains(at) == (*at < until)));
+    }
+
+    /// Bisects a minute with a step in each second, in which the share of failures is this function of the milliseconds.
+    fn bisect_shares(share: impl Fn(u128) -> u32) -> Vec<Moment> {
+        let sample = |at: Duration, is_clear: &dyn Fn(Moment) -> bool| {
+            let stages = STAGES.map(|futures| Moment {
+                at,
+                futures,
+                failed: share(at.as_millis()) * futures / 100,
+            });
+            stages.into_iter().find(|it| is_clear(*it) || it.futures == FUTURES)
+        };
+        bisect(&sample, &(1..60).map(Duration::from_secs).collect(), Duration::from_secs(60))
+    }
+
+    #[test]
+    fn bisection_finds_the_steepest_jump() {
+        // The first cause is a step, and the second lies between two.
+        for (cause, most_points) in [(17_000, 9), (17_345, 19)] {
+            let moments = bisect_shares(|at| if at < cause { 0 } else { 100 });
+            let (before, after) = decisive(&moments).unwrap();
+            assert!(after.at.as_millis() == cause && after.at - before.at <= TICK, "{moments:?}");
+            assert!(moments.len() <= most_points && moments.iter().all(|it| it.futures == 8));
+        }
+        let moments = bisect_shares(|at| [0, 30, 55, 100][(at / 16_000) as usize]);
+        assert_eq!(decisive(&moments).unwrap().1.at, Duration::from_secs(48));
+    }
+
+    #[test]
+    fn bisection_gives_up_without_a_jump() {
+        assert_eq!(bisect_shares(|_| 100).len(), 2);
+        let gradual = bisect_shares(|at| u32::try_from(at / 600).unwrap());
+        assert!(decisive(&gradual).is_none() && gradual.len() < 10, "{gradual:?}");
     }
 
     #[test]

@@ -11,7 +11,7 @@ use serde_json::json;
 use crate::campaign::batch::Replayed;
 use crate::campaign::deadline;
 use crate::campaign::seeds::fingerprint;
-use crate::campaign::why::{FUTURES, Moment, decisive, measure};
+use crate::campaign::why::{Curve, Moment, decisive, measure};
 use crate::host::Job;
 use crate::model::text;
 use crate::record::evidence::Evidence;
@@ -21,7 +21,7 @@ use crate::record::trace::Line;
 use crate::scenario::Script;
 
 use super::Tool;
-use super::input::{generate_or_load, time};
+use super::input::{generate_or_load, seed, time};
 use super::interrupt::Interrupt;
 use super::output::{BAD_INPUT, Heading, INTERRUPTED, Target, print, print_error};
 use super::progress::Progress;
@@ -31,10 +31,13 @@ pub(crate) struct WhyArgs {
     /// A seed or a scenario file that fails; a shrunk one is fastest
     #[arg(value_name = "SEED|FILE")]
     what: PathBuf,
+    /// Uses this seed instead of the scenario's own
+    #[arg(long, value_name = "SEED", value_parser = seed)]
+    seed: Option<u64>,
     /// Stops after this time, such as 90, 1.5s or 10m, with the points measured so far
     #[arg(long, value_name = "TIME", default_value = "5m", value_parser = time)]
     time: Duration,
-    /// How many points to measure at a time [default: one per core]
+    /// How many runs to replay at a time [default: one per core]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     jobs: Option<u16>,
     /// Writes the timeline and the curve to an HTML file
@@ -48,7 +51,7 @@ pub(crate) struct WhyArgs {
 /// Finds when a failure was decided, and returns the exit code.
 pub(crate) fn run(tool: &Tool, args: &WhyArgs) -> u8 {
     let scenario = match generate_or_load(tool, &args.what) {
-        Ok(scenario) => scenario.drawn(),
+        Ok(scenario) => scenario.with_seed(args.seed.unwrap_or(scenario.seed)).drawn(),
         Err(code) => return code,
     };
     let target = match Target::open(args.json.as_deref()) {
@@ -76,10 +79,11 @@ pub(crate) fn run(tool: &Tool, args: &WhyArgs) -> u8 {
     let progress = Progress::begin("points", None, &interrupt);
     let done = || progress.done();
     let time = args.time.saturating_sub(first.wall);
-    let (moments, complete) = deadline::within(time, &interrupt.flag(), |cancelled| {
-        let moments = measure(&tool.testbed, &scenario, &first.report, args.jobs, cancelled, done);
-        (moments, !cancelled.load(Ordering::Relaxed))
+    let (curve, complete) = deadline::within(time, &interrupt.flag(), |cancelled| {
+        let curve = measure(&tool.testbed, &scenario, &first.report, args.jobs, cancelled, done);
+        (curve, !cancelled.load(Ordering::Relaxed))
     });
+    let moments = &curve.moments;
     drop(progress);
     if !complete && !interrupt.is_requested() {
         print_error(
@@ -88,7 +92,7 @@ pub(crate) fn run(tool: &Tool, args: &WhyArgs) -> u8 {
     }
     let code = if interrupt.is_requested() { INTERRUPTED } else { first.verdict().code() };
     let explained = tool.testbed.run(&scenario, Job::Explain(&first.report));
-    let decided = decisive(&moments);
+    let decided = decisive(moments);
     let lines = decided.map(|decided| lines(&scenario, &explained, decided)).unwrap_or_default();
     let document = json!({
         "schema": 1,
@@ -120,22 +124,27 @@ pub(crate) fn run(tool: &Tool, args: &WhyArgs) -> u8 {
     let code = target.write_json(code, &document);
     if prints {
         let finding = first.report.findings().next().unwrap_or_default();
-        let curve = describe(&tool.label(&goal), &moments, complete, decided, &lines);
-        print(&format!("{curve}\n{}: {finding}\n", Heading::of(&first)));
+        let curve = describe(&curve, complete, decided, &lines);
+        print(&format!("{}: {finding}\n\n{curve}", Heading::of(&first)));
     }
     code
 }
 
 /// Describes the curve, and the events where it rises.
 fn describe(
-    goal: &str,
-    moments: &[Moment],
+    Curve { moments, is_sweep }: &Curve,
     is_complete: bool,
     decided: Option<(Moment, Moment)>,
     lines: &[Line],
 ) -> String {
-    let mut text = format!(
-        "{goal}: failure rate of up to {FUTURES} reseeded continuations, by start time\n\n"
+    let mut text = String::new();
+    if *is_sweep {
+        text.push_str(
+            "a bisection found no single deciding moment, so this is a sweep of the whole run\n",
+        );
+    }
+    text.push_str(
+        "how often it fails, if the run is kept up to a time and goes on with other seeds:\n",
     );
     let mut last = None;
     for moment in moments {
@@ -225,7 +234,8 @@ const WIDTH: u32 = 40;
 
 pub(crate) const WHY_HELP: &str = "\
 It replays the run up to a point and continues it under up to 64 other seeds. The failure was decided where the
-failure rate rises most, if it rises by at least 25 points and to at least 50 %.
+failure rate rises most, if it rises by at least 25 points and to at least 50 %. It bisects to find that point.
+If no single moment decides, it sweeps the whole run, which is slower.
 
 Examples:
   cargo sim why 14
@@ -257,9 +267,15 @@ mod tests {
     fn curve_without_decisive_point() {
         let summary = |rates: &[u32]| {
             let moment = |&failed| Moment { at: Duration::ZERO, futures: 100, failed };
-            describe("S1", &Vec::from_iter(rates.iter().map(moment)), true, None, &[])
+            let moments = Vec::from_iter(rates.iter().map(moment));
+            describe(&Curve { moments, is_sweep: true }, true, None, &[])
         };
-        assert!(describe("S1", &[], false, None, &[]).ends_with("the curve is incomplete\n"));
+        let interrupted =
+            describe(&Curve { moments: Vec::new(), is_sweep: false }, false, None, &[]);
+        assert!(
+            interrupted.ends_with("the curve is incomplete\n") && !interrupted.contains("sweep")
+        );
+        assert!(summary(&[50, 60]).contains("this is a sweep"));
         assert!(summary(&[50, 60]).ends_with("50% or more throughout\n"));
         for rates in [&[60, 49][..], &[40, 60], &[]] {
             assert!(summary(rates).contains("never jumps"), "{rates:?}");

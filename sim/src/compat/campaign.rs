@@ -56,7 +56,7 @@ pub fn why(
     interrupted: &Arc<AtomicBool>,
     done: impl Fn() + Sync,
 ) -> Vec<Moment> {
-    measure(testbed, &scenario.into(), first, jobs, interrupted, done)
+    measure(testbed, &scenario.into(), first, jobs, interrupted, done).moments
 }
 
 impl Tally {
