@@ -14,7 +14,7 @@ use toml::Spanned;
 use toml::de::DeTable;
 
 use super::deployment::Settings;
-use super::error::sentence;
+use super::error::{REFERENCE, sentence};
 use super::fault::unknown_member;
 use super::file::{self, Ask, File};
 use super::moments::Wait;
@@ -316,9 +316,8 @@ impl Checker {
         let count = step.actions.len();
         let Ok([(action, named)]) = <[_; 1]>::try_from(step.actions) else {
             let count = if count == 0 { "none".to_owned() } else { count.to_string() };
-            let allowed = step::actions().join(", ");
             let message = format!(
-                "a step must have exactly one action, but this one has {count}; allowed: {allowed}"
+                "a step must have exactly one action, but this one has {count}; see {REFERENCE}"
             );
             return Err(diagnostic(location, message));
         };

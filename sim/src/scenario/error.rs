@@ -71,24 +71,14 @@ pub(super) fn sentence(error: &toml::de::Error) -> String {
         [.., table, field] => (Some(&**field), Some(&**table)),
     };
     if let Some((unknown, expected)) = quoted(&message, "unknown field `") {
-        return match field {
-            None => format!("unknown field `{unknown}`; allowed: {}", allowed(expected)),
-            Some("step") if unknown == "for" => {
-                "`for` belongs inside the action, as in pause = { member = 1, for = \"10s\" }"
-                    .to_owned()
-            }
-            Some("step") => {
-                let actions = allowed(expected);
-                let actions = actions.strip_prefix("at, ").unwrap_or(&actions);
-                format!("unknown action `{unknown}` in step; allowed: at, as, and one of {actions}")
-            }
-            Some(table) if !expected.contains('`') => {
-                format!("unknown field `{unknown}` in {table}; it takes none: write {table} = {{}}")
-            }
-            Some(table) => {
-                format!("unknown field `{unknown}` in {table}; allowed: {}", allowed(expected))
-            }
-        };
+        return unknown_key(unknown, field, &names(expected));
+    }
+    if let Some((key, _)) = quoted(&message, "duplicate field `")
+        && let Some((old, _)) = ALIASES.iter().find(|(_, new)| *new == key)
+    {
+        return format!(
+            "`{old}` is an old name of `{key}`, so this sets one key twice; remove `{old}`"
+        );
     }
     if let Some((missing, _)) = quoted(&message, "missing field `") {
         let table = field.map_or(String::new(), |table| format!(" in {table}"));
@@ -100,7 +90,7 @@ pub(super) fn sentence(error: &toml::de::Error) -> String {
     let table = table.map_or(String::new(), |table| format!(" in {table}"));
     let Some(field) = field else { return syntax(&message) };
     if let Some((unknown, expected)) = quoted(&message, "unknown variant `") {
-        return format!("`{field}`{table} is `{unknown}`; allowed: {}", allowed(expected));
+        return format!("`{field}`{table} is `{unknown}`; allowed: {}", names(expected).join(", "));
     }
     if message == "wanted string or table" {
         return format!("`{field}`{table} must be a string");
@@ -116,6 +106,48 @@ pub(super) fn sentence(error: &toml::de::Error) -> String {
         return format!("`items`{table} holds the {found}, but must be an array of strings");
     }
     format!("`{field}`{table} is the {found}, but must be {}", wanted(field, expected))
+}
+
+/// Keys that older files use, each with its current name.
+const ALIASES: [(&str, &str); 3] = [
+    ("patience", "timeout"),
+    ("piece", "chunk_size"),
+    ("subscriber_patience", "subscriber_timeout"),
+];
+pub(super) const REFERENCE: &str = "docs/reference/scenarios.md";
+
+/// Offers the form that does the job, or else the nearest of the `known` keys of the table.
+fn unknown_key(key: &str, table: Option<&str>, known: &[&str]) -> String {
+    let known =
+        Vec::from_iter(known.iter().copied().filter(|it| ALIASES.iter().all(|(old, _)| old != it)));
+    let nearest = nearest(key, &known);
+    let remedy = match (table, key) {
+        (Some("step"), "for") => {
+            return "`for` belongs inside the action, as in pause = { member = 1, for = \"10s\" }"
+                .to_owned();
+        }
+        (None | Some("herd" | "step"), "lock" | "locks" | "mutex") => {
+            "a client takes a lock in a step, as in { recipe = { client = \"app-1\", op = \"lock\" } }"
+                .to_owned()
+        }
+        _ if !nearest.is_empty() => format!("the nearest is `{}`", nearest.join("` or `")),
+        (Some("step"), _) => {
+            "common ones are grant, crash, kill, pause, isolate, partition and slow-disk".to_owned()
+        }
+        (Some(table), _) if known.is_empty() => format!("it takes none: write {table} = {{}}"),
+        _ => format!("allowed: {}", known.join(", ")),
+    };
+    let noun = if table == Some("step") { "action" } else { "field" };
+    let place = table.map(|table| format!(" in {table}")).unwrap_or_default();
+    format!("unknown {noun} `{key}`{place}; {remedy}; see {REFERENCE}")
+}
+
+/// The one or two names that resemble `key` most, if any does.
+fn nearest<'a>(key: &str, known: &[&'a str]) -> Vec<&'a str> {
+    let mut scores = Vec::from_iter(known.iter().map(|it| (strsim::jaro_winkler(key, it), *it)));
+    scores.sort_by(|one, other| other.0.total_cmp(&one.0));
+    let least = scores.first().map_or(0.0, |(best, _)| best - 0.1).max(0.85);
+    scores.into_iter().take(2).filter(|(score, _)| *score >= least).map(|(_, it)| it).collect()
 }
 
 /// The key path of the error, which the message shows only if it has no source text.
@@ -134,8 +166,8 @@ fn quoted<'m>(message: &'m str, beginning: &str) -> Option<(&'m str, &'m str)> {
 }
 
 /// The names in a serde message such as "expected one of `a`, `b`".
-fn allowed(expected: &str) -> String {
-    expected.split('`').skip(1).step_by(2).collect::<Vec<_>>().join(", ")
+fn names(expected: &str) -> Vec<&str> {
+    expected.split('`').skip(1).step_by(2).collect()
 }
 
 fn syntax(message: &str) -> String {

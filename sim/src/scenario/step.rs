@@ -30,11 +30,6 @@ pub(super) enum Action {
     Inject(Injection),
 }
 
-/// The names of all actions, in order.
-pub(super) fn actions() -> &'static [&'static str] {
-    &FIELDS[1..]
-}
-
 static FIELDS: LazyLock<Vec<&'static str>> = LazyLock::new(|| {
     [&["at"], Ask::VARIANTS, Fault::VARIANTS, &Activity::NAMES.concat(), &["inject"]].concat()
 });

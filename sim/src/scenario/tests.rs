@@ -134,19 +134,14 @@ fn story_keeps_empty_lines() {
 
 #[test]
 fn syntax_error_messages() {
-    let operations = super::operation::Activity::NAMES.concat().join(", ");
-    let unknown_action = format!(
-        "x.toml:6: unknown action `explode` in step; allowed: at, as, and one of grant, grant-once, revoke, renew, attach, detach, claim, lookup, time-to-live, items, leases, lease-of, promote, demote, host, elect, crash, kill, restart, stop, pause, isolate, partition, block, delay, noise, depose, heal, lose, repeat, slow-disk, full-disk, fail-sync, rot, replace-disk, copy-disk, jump, drift, subscribe, hold-store, refuse-deletion, abort, put-back, restore, open-again, lose-requests, lose-answers, create-at-once, starve, join, leave, fail-log, {operations}, inject"
-    );
     let cases = [
         (
             of_step("grant = { lease = 7, ttll = \"10s\" }"),
-            "x.toml:6: unknown field `ttll` in grant; allowed: lease, ttl, member, lessee, answer, patience, timeout",
+            "x.toml:6: unknown field `ttll` in grant; the nearest is `ttl`; see docs/reference/scenarios.md",
         ),
-        (of_step("explode = { member = 1 }"), unknown_action.as_str()),
         (
             of_step("depose = { member = 1 }"),
-            "x.toml:6: unknown field `member` in depose; it takes none: write depose = {}",
+            "x.toml:6: unknown field `member` in depose; it takes none: write depose = {}; see docs/reference/scenarios.md",
         ),
         (
             of_step("grant = { lease = 7 }"),
@@ -195,7 +190,7 @@ fn syntax_error_messages() {
         ),
         (
             error("colour = 1"),
-            "x.toml:4: unknown field `colour`; allowed: schema, seed, may_miss, twins, commits_twice, forwards, members, duration, times_from, store, host, deployment, config, log, disk, network, clocks, clock, member, ending, step, herd, expect",
+            "x.toml:4: unknown field `colour`; allowed: schema, seed, may_miss, twins, commits_twice, forwards, members, duration, times_from, store, host, deployment, config, log, disk, network, clocks, clock, member, ending, step, herd, expect; see docs/reference/scenarios.md",
         ),
         (error("members = 3"), "x.toml:4: this key or table is defined twice; keep one of them"),
         (
@@ -206,6 +201,36 @@ fn syntax_error_messages() {
     for (found, expected) in cases {
         assert_eq!(found, expected);
     }
+}
+
+#[test]
+fn guessed_key_gets_a_remedy() {
+    let error = |body: &str| {
+        Scenario::parse("x.toml", &format!("schema = 10\n{body}")).unwrap_err().to_string()
+    };
+    let herd = |keys: &str| format!("herd = [{{ leases = 2, ttl = '9s', {keys} }}]");
+    let recipe = "{ recipe = { client = \"app-1\", op = \"lock\" } }";
+    for (body, remedy) in [
+        ("step = [{ slow_disk = { member = 1 } }]", "the nearest is `slow-disk`;"),
+        ("step = [{ explode = { member = 1 } }]", "common ones are grant, crash"),
+        ("expect = [{ lock = 'x', holders = 1 }]", "`holder` or `holders_at_most`;"),
+        ("steps = []", "the nearest is `step`;"),
+        (&herd("renew = '2s'"), "the nearest is `renew_every`;"),
+        (&herd("lock = 'x'"), recipe),
+        (&herd("colour = 'red'"), "items, timeout, keep_alive"),
+    ] {
+        let error = error(body);
+        assert!(
+            error.contains(remedy) && error.ends_with("docs/reference/scenarios.md"),
+            "{error}"
+        );
+    }
+    assert!(Script::from_toml("x.toml", &format!("schema = 10\nstep = [{recipe}]")).is_ok());
+    let twice = error(&herd("timeout = '1s', patience = '2s'"));
+    assert!(twice.contains("`patience` is an old name of `timeout`"), "{twice}");
+    assert!(
+        Scenario::parse("x.toml", &format!("schema = 10\n{}", herd("patience = '2s'"))).is_ok()
+    );
 }
 
 #[test]
@@ -230,17 +255,11 @@ fn invalid_value_messages() {
         ),
         (
             of_step("renew = { lease = 7 }\nrevoke = { lease = 7 }"),
-            &format!(
-                "x.toml:4: a step must have exactly one action, but this one has 2; allowed: {}",
-                step::actions().join(", ")
-            ),
+            "x.toml:4: a step must have exactly one action, but this one has 2; see docs/reference/scenarios.md",
         ),
         (
             of_step(""),
-            &format!(
-                "x.toml:4: a step must have exactly one action, but this one has none; allowed: {}",
-                step::actions().join(", ")
-            ),
+            "x.toml:4: a step must have exactly one action, but this one has none; see docs/reference/scenarios.md",
         ),
         (
             of_step("crash = { member = 1, disk_operation = 2 }"),
@@ -402,8 +421,8 @@ fn invalid_expectations() {
 fn invalid_header() {
     let cases = [
         (
-            "schema = 10\nnew_field = 1",
-            "x.toml:1: the scenario has schema 10, but this version replays schemas 1 to 9; use the lessor-sim that it was written for",
+            "schema = 11\nnew_field = 1",
+            "x.toml:1: the scenario has schema 11, but this version replays schemas 1 to 10; use the lessor-sim that it was written for",
         ),
         ("duration = \"1s\"", "x.toml:1: `schema` is missing; add it, for example schema = 9"),
         ("schema = 1", "x.toml:1: `duration` is missing; add it, for example duration = \"60s\""),
