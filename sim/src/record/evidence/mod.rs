@@ -46,6 +46,8 @@ pub(crate) struct Context {
 }
 
 pub(crate) struct Evidence<'a> {
+    /// When it went wrong. An expectation may be checked much later.
+    at: Duration,
     rows: Vec<(Run<'a>, &'a Annotation)>,
     /// The events among the rows that the checker compared, or that caused those.
     causes: BTreeSet<u64>,
@@ -160,6 +162,7 @@ impl<'a> Evidence<'a> {
         };
         let note = |words| Line { at, member: None, kind: "note", words };
         Self {
+            at,
             rows: shown.map(row).collect(),
             causes,
             notes: notes.into_iter().map(note).collect(),
@@ -221,6 +224,7 @@ impl<'a> Evidence<'a> {
             })
         });
         let notes = self.notes.iter().map(|note| &note.words);
-        json!({ "rows": Vec::from_iter(rows), "notes": Vec::from_iter(notes) })
+        let at = u64::try_from(self.at.as_nanos()).unwrap_or(u64::MAX);
+        json!({ "at": at, "rows": Vec::from_iter(rows), "notes": Vec::from_iter(notes) })
     }
 }

@@ -30,19 +30,21 @@ class View {
     }
     const { herds } = this.model.header;
     const ofClients = [...this.model.clients.keys()].sort().map((name) => ({ kind: 'client', name }));
-    // A herd's many clients come last, or they would push the members off the screen.
+    // A herd's client comes last, and only if its lease has a lane.
     const isOfHerd = (lane) => herds.some((herd) => lane.name.startsWith(`${herd.name}/`));
     lanes.push(...ofClients.filter((lane) => !isOfHerd(lane)));
     for (const member of this.model.members.values()) {
       lanes.push({ kind: 'member', name: `member ${member.id}`, member });
-      // Where the story, or else a power cut, makes it worth a look.
-      const told = [...this.badges.keys()].some((e) => e.k === 'disk' && e.m === member.id);
-      const cut = !this.badges.size && member.writings.some((of) => of.cut);
+      // The disk has a lane if the story mentions it, or else after a power cut. A cut that has lost nothing does not count.
+      const matters = (e) => e.op !== 'cut' || e.dropped || e.torn;
+      const told = [...this.badges.keys()].some((e) => e.k === 'disk' && e.m === member.id && matters(e));
+      const cut = !this.badges.size && member.writings.some((of) => of.cut && matters(of.cut));
       if ((told || cut) && member.writings.some((of) => of.done.length)) lanes.push({ kind: 'disk', name: `disk of ${member.id}`, member });
     }
     for (const id of this.shownLeases) lanes.push({ kind: 'lease', name: leaseName(this.model.leases.get(id)), lease: this.model.leases.get(id) });
-    if (herds.length) lanes.push({ kind: 'herd', name: herds.length === 1 ? `herd ${herds[0].name}` : 'herds', herds });
-    lanes.push(...ofClients.filter(isOfHerd));
+    const hasResponses = this.model.bins.some((bin) => Object.keys(bin.counts).some((what) => what.startsWith('told ')));
+    if (herds.length && hasResponses) lanes.push({ kind: 'herd', name: herds.length === 1 ? herds[0].name : 'herds', herds });
+    lanes.push(...ofClients.filter((lane) => isOfHerd(lane) && this.shownLeases.some((id) => lane.name.endsWith(`/${id}`))));
     let y = 4;
     for (const lane of lanes) { lane.height ??= HEIGHT[lane.kind]; lane.y = y; y += lane.height + 4; }
     this.lanes = lanes; this.height = y + 8;
@@ -341,7 +343,6 @@ class View {
       g.fillStyle = '#009E73'; g.fillRect(x, y - h(b.ok), w, h(b.ok));
       g.fillStyle = WRONG; g.fillRect(x, y - h(b.ok) - h(b.bad), w, h(b.bad));
     }
-    if (!of.length) this.text('all its leases have a lane or are in the list', GUTTER + 8, lane.y + 20, this.c.dim, `10.5px ${FONT}`);
   }
 
   laneOfMember(m) { return this.lanes.find((lane) => lane.kind === 'member' && lane.member.id === m); }
@@ -370,7 +371,8 @@ class View {
 
   laneOf(e) {
     const lock = e.k === 'hold' && this.lanes.find((lane) => lane.lock === e.lock);
-    if (e.k === 'client' || e.k === 'hold') return lock || this.lanes.find((lane) => lane.kind === 'client' && lane.name === e.by);
+    const client = (e.k === 'client' || e.k === 'hold') && this.lanes.find((lane) => lane.kind === 'client' && lane.name === e.by);
+    if (lock || client) return lock || client;
     const of = ['ask', 'told', 'gave-up', 'lost', 'judge', 'guard'].includes(e.k) && e.lease != null
       ? this.lanes.find((lane) => lane.kind === 'lease' && lane.lease.id === String(e.lease)) : null;
     const disk = e.k === 'disk' ? this.lanes.find((lane) => lane.kind === 'disk' && lane.member.id === e.m) : null;
@@ -438,7 +440,11 @@ class View {
       const room = (next ? Math.max(this.x(next.t), x) : this.width) - x, each = Math.min(8, room / (of.done.length + 1));
       if (each < 3 && !of.cut) { g.fillStyle = fill; g.fillRect(x, y, 1.5, height); continue; }
       const wide = Math.max(each, 5);
-      let at = x, durable = of.parts;
+      // The writes before a power cut end at its true time.
+      const width = of.done.reduce((sum, e) => sum + (e.op === 'sync' ? 5 : wide), 5);
+      const start = of.cut ? this.x(of.cut.t) - width : x;
+      if (of.cut) { g.fillStyle = this.c.bg; g.fillRect(start - 2, lane.y, this.width - start, lane.height); }
+      let at = start, durable = of.parts;
       for (const e of of.done) {
         if (e.op === 'sync') { durable -= 1; g.fillStyle = this.c.fg; g.fillRect(at, y - 4, 2, height + 8); at += 5; continue; }
         g.strokeStyle = durable > 0 ? fill : WRONG; g.lineWidth = 1.5;
@@ -450,7 +456,7 @@ class View {
       if (of.cut) { g.strokeStyle = WRONG; this.cross(at + 5, y + height / 2, 4); at += 12; }
       const words = of.index == null ? 'opens' : `#${of.index}: ${of.parts} ${of.parts === 1 ? 'part' : 'parts'}${of.cut ? ', power cut' : ''}`;
       g.font = `10px ${FONT}`;
-      if (of.cut || g.measureText(words).width < room) this.text(words, x, lane.y + 8, this.c.fg, `10px ${FONT}`);
+      if (of.cut || g.measureText(words).width < room) this.text(words, Math.max(start, GUTTER), lane.y + 8, this.c.fg, `10px ${FONT}`);
       free = at + 4;
     }
   }

@@ -87,6 +87,9 @@ function firstWrong(model) {
   return model.violations[0] ?? (unmet ? of(unmet) : null);
 }
 
+// When a failure happened. An expectation may be checked long after that, as when a client has lapsed.
+const failedAt = (model, wrong) => Math.min(wrong.t, model.header.evidence?.at ?? wrong.t);
+
 const lease = (model, id) => {
   const key = String(id);
   if (!model.leases.has(key)) {

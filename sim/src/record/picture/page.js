@@ -83,7 +83,9 @@ class Page {
   // What is shown first: all of the story up to the violation.
   toViolation() {
     if (!this.violation) return this.show(0, this.model.end);
-    const { t, property } = this.violation, of = (this.story ?? []).map((e) => e.t).filter((at) => at < t);
+    const { property } = this.violation;
+    const t = failedAt(this.model, this.violation);
+    const of = (this.story ?? []).map((e) => e.t).filter((at) => at < t);
     let from = Math.min(...of, t), to = t;
     const late = t - Math.max(...of, from);
     if (property.startsWith('L')) {
@@ -96,6 +98,12 @@ class Page {
     }
     const room = (to - from) * 0.1 + 0.02 * SECOND;
     this.show(from - room, to + room);
+  }
+
+  // The violation, or the story's last event up to the failure if that came earlier.
+  failingEvent() {
+    if (!this.violation) return null;
+    return this.story.findLast((e) => e.t <= failedAt(this.model, this.violation)) ?? this.violation;
   }
 
   show(from, to) {
@@ -404,7 +412,7 @@ class Page {
     queueMicrotask(() => {
       const [from, to] = (link.get('view') ?? '').split(',').map((t) => Number(t) * SECOND);
       if (to > from) this.show(from, to); else this.toViolation();
-      const selected = byN(this.model, Number(link.get('n'))) ?? (link.has('view') ? null : this.violation);
+      const selected = byN(this.model, Number(link.get('n'))) ?? (link.has('view') ? null : this.failingEvent());
       if (selected) { this.view.selected = selected; this.showDetail(selected); this.reveal(selected); }
     });
   }

@@ -54,6 +54,8 @@ function selftest(page, opened) {
       check([...rows.map((row) => row.text), ...evidence.notes].every((text) => told.includes(text)), 'the story has all of the evidence');
       press('x');
     }
+    check(page.failingEvent().t <= failedAt(model, page.violation), 'the page opens at the failure');
+    check(page.story.every((of) => !briefly(of).includes('operation')), 'the marks of clients are named');
     check(page.story.some((of) => view.x(of.t) >= GUTTER && view.x(of.t) <= view.width), 'v shows some of the story');
   }
   const before = wide();

@@ -36,7 +36,7 @@ function briefly(e) {
     case 'commit': return `commit #${e.index}`;
     case 'disk': return e.op === 'sync' ? `part ${e.part} synced` : e.op === 'cut' ? 'power cut' : e.op;
     case 'judge': return `${e.title} violated`;
-    case 'client': return `${e.by}: ${e.what}`;
+    case 'client': return e.what === 'operation' ? e.w.slice(e.by.length + 2).slice(0, 32) : `${e.by}: ${e.what}`;
     case 'role': return e.role;
     case 'due': return e.why === 'end' ? 'is gone' : 'time left';
     case 'process': case 'effect': case 'log': return e.what;
