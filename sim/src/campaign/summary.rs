@@ -7,7 +7,7 @@ use super::answers::{Answer, Delays, Part, Samples};
 use super::results::{FileResults, StepCount, fallible_steps};
 use crate::model::text::count;
 use crate::record::fulfilment::Share;
-use crate::scenario::Script;
+use crate::scenario::{Script, Span};
 
 pub(crate) struct Summary<'a, T> {
     pub(crate) file: &'a FileResults<T>,
@@ -140,7 +140,23 @@ impl<T> Summary<'_, T> {
         if !answer.missed.is_empty() || !answer.doubtful.is_empty() {
             details.extend(self.by_range(answer));
         }
+        details.extend(self.advise_ttl_range(answer).map(|it| (it, None)));
         details
+    }
+
+    /// Says how to ask for a range of TTLs, if a herd has lapsed and the file has no such range.
+    fn advise_ttl_range(&self, answer: &Answer) -> Option<String> {
+        if answer.missed.is_empty() || self.script.ranges().iter().any(|it| it.key == "ttl") {
+            return None;
+        }
+        let has_lapsed =
+            |name| answer.lapses.get(name).is_some_and(|it| it.values().any(|it| it.count > 0));
+        let herd = self.script.herds.iter().find(|herd| has_lapsed(&herd.name))?;
+        let [least, most] = [1, 3].map(|factor| Span(factor * herd.ttl.as_duration()));
+        Some(format!(
+            "to find a TTL that is enough, give {} a range: ttl = \"{least}..{most}\"",
+            herd.name
+        ))
     }
 
     /// The misses in each part of each range. A range of fixed times only varies the schedule, so it is left out.

@@ -223,8 +223,10 @@ pub(crate) fn to_paste(does: &str, command: &str) -> String {
 }
 
 /// The commands to suggest after a failure. The caller has shell-quoted `what` and `kept`.
-pub(crate) fn next_steps(tool: &Tool, what: &str, kept: &str) -> String {
-    to_paste("shrink it", &format!("{} shrink {what}", tool.called.command))
+pub(crate) fn next_steps(tool: &Tool, fingerprint: &str, what: &str, kept: &str) -> String {
+    // By default the result joins the regression scenarios. A missed expectation may be no bug, and would fail there.
+    let output = if fingerprint == EXPECTATION { " --output target/short.toml" } else { "" };
+    to_paste("shrink it", &format!("{} shrink {what}{output}", tool.called.command))
         + &steps_after_shrink(tool, what, kept)
 }
 
@@ -271,4 +273,26 @@ pub(crate) fn caveats(report: &Report) -> String {
         return String::new();
     }
     format!(" ({})", caveats.join("; "))
+}
+
+/// The line that says in how many of the clean runs liveness was not checked, if in any.
+pub(crate) fn unchecked_liveness(checked: usize, clean: usize) -> String {
+    let extent = match checked {
+        _ if checked >= clean => return String::new(),
+        0 => String::new(),
+        _ => format!(" in {} of {clean} runs", clean - checked),
+    };
+    format!(
+        "not checked{extent}: that all work completes after the faults (liveness); that needs an [ending]\n"
+    )
+}
+
+/// Counts the runs for a verdict, as in "all 20 seeds passed".
+pub(crate) fn passed_or_failed(failed: usize, runs: usize, noun: &str) -> String {
+    match (failed, runs) {
+        (0, 1) => format!("1 {noun} passed"),
+        (0, _) => format!("all {runs} {noun}s passed"),
+        (_, 1) => format!("1 {noun} failed"),
+        _ => format!("{failed} of {runs} {noun}s failed"),
+    }
 }

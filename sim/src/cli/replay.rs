@@ -171,13 +171,14 @@ fn run_scenario(tool: &Tool, args: &ReplayArgs) -> Result<u8, u8> {
             replayed.report.misses().map(|miss| format!("note: {miss}, which `may_miss` allows")),
         );
     }
-    let fails = !fingerprint(&replayed.report).is_empty();
-    let next = if fails { next(tool, args, &scenario.name) } else { String::new() };
+    let failure = fingerprint(&replayed.report);
+    let next =
+        if failure.is_empty() { String::new() } else { next(tool, args, &scenario.name, &failure) };
     Ok(targets.write(args, &replayed, explained.as_ref(), &besides, &next))
 }
 
 /// The commands to suggest after a failure. The saved scenario's name differs from the input's.
-fn next(tool: &Tool, args: &ReplayArgs, name: &str) -> String {
+fn next(tool: &Tool, args: &ReplayArgs, name: &str, fingerprint: &str) -> String {
     let command = &tool.called.command;
     let source = tool.called.source(&args.what);
     let seed = args.seed.map(|seed| format!("--seed {seed}"));
@@ -185,19 +186,17 @@ fn next(tool: &Tool, args: &ReplayArgs, name: &str) -> String {
     let again = if args.what.extension().is_some() { "-again" } else { "" };
     let kept = quote_path(format!("{name}{again}.toml"));
     let page = quote_path(format!("{name}.html"));
-    let steps = next_steps(tool, if seed.is_some() { &kept } else { &what }, &kept);
     let see = match &args.html {
         Some(written) => format!("  # timeline: {}\n", written.display()),
         None => to_paste("write the timeline", &format!("{command} replay {what} --html {page}")),
     };
     let save =
         to_paste("save the scenario", &format!("{command} replay {what} --scenario > {kept}"));
-    match (tool.verbose, seed) {
-        (true, _) => see + &save + &steps,
-        // `shrink` and `why` take no `--seed`, so they need the file.
-        (false, Some(_)) => save + &steps,
-        (false, None) => see + &steps,
+    if !tool.verbose {
+        return see + &next_steps(tool, fingerprint, &what, &kept);
     }
+    // `bundle` takes no `--seed`, so it needs the file.
+    see + &save + &next_steps(tool, fingerprint, if seed.is_some() { &kept } else { &what }, &kept)
 }
 
 pub(super) fn check_members(args: &ReplayArgs, members: u8) -> Result<(), u8> {
@@ -297,7 +296,7 @@ impl Targets {
             let failed = explained.filter(|report| !fingerprint(report).is_empty());
             let evidence = failed.map(|report| Evidence::of(report).to_text("  | "));
             let ending = evidence.unwrap_or_default() + next;
-            let text = lanes + &text(args, replayed, lines, besides, &ending);
+            let text = text(args, replayed, &lanes, lines, besides, &ending);
             if args.no_pager || args.json.is_some() { print(&text) } else { print_paged(&text) }
         }
         code
@@ -361,12 +360,13 @@ fn view(args: &ReplayArgs) -> View {
 fn text(
     args: &ReplayArgs,
     replayed: &Replayed,
+    lanes: &str,
     lines: &[(&Line, &Annotation)],
     besides: &[String],
     ending: &str,
 ) -> String {
     let report = &replayed.report;
-    let mut text = String::new();
+    let mut text = lanes.to_owned();
     for line in fold(lines) {
         let _ = writeln!(text, "{line}");
     }
@@ -391,7 +391,8 @@ fn text(
         let at = crate::model::text::moment(report.stopped_at.unwrap_or_default());
         let _ = writeln!(text, "  no failure up to {at}; the rest was not replayed");
     }
-    for finding in replayed.findings() {
+    // The lanes begin with the first findings.
+    for finding in replayed.findings().filter(|it| !lanes.contains(it)) {
         let _ = writeln!(text, "  {finding}");
     }
     format!("{text}{ending}{}: {}{}\n", report.name, Heading::of(replayed), caveats(report))

@@ -22,7 +22,8 @@ use super::fuzz::{SCENARIO, TIMELINE, keep};
 use super::input::{as_seed, default_directory, find, load, note_ignored_log};
 use super::interrupt::Interrupt;
 use super::output::{
-    Heading, INTERRUPTED, Target, count, next_steps, print, print_error, to_paste,
+    Heading, INTERRUPTED, Target, count, next_steps, passed_or_failed, print, print_error,
+    to_paste, unchecked_liveness,
 };
 use super::progress::Progress;
 use crate::model::shell::quote_path;
@@ -210,12 +211,13 @@ fn summary(
     untapped.for_each(|basis| *bases.entry(basis.to_string()).or_default() += 1);
     let bases: String =
         bases.iter().map(|(basis, runs)| format!("; {runs} checked {basis}")).collect();
+    let is_live =
+        |one: &&Replayed| one.verdict() == Verdict::Clean && one.report.is_liveness_checked();
+    let liveness = unchecked_liveness(replayed.iter().filter(is_live).count(), clean);
     let verdict = format!(
-        "{}: {}: {clean} clean, {} failed{bases}; liveness checked in {}; {} virtual s in {:.1} s, each replayed twice\n",
+        "{liveness}{}: {}{bases}; {} virtual s in {:.1} s, each replayed twice\n",
         Heading::new(tool, worst, replayed.iter().map(|one| fingerprint(&one.report))),
-        count(replayed.len(), "scenario", "scenarios"),
-        replayed.len() - clean,
-        replayed.iter().filter(|one| one.report.is_liveness_checked()).count(),
+        passed_or_failed(replayed.len() - clean, replayed.len(), "scenario"),
         virtual_time.as_secs(),
         wall.as_secs_f64(),
     );
@@ -253,7 +255,7 @@ fn summary(
             }
         }
         let again = command(tool, one);
-        let steps = next_steps(tool, &path, &kept);
+        let steps = next_steps(tool, &fingerprint(&one.report), &path, &kept);
         let _ = write!(text, "{picture}{}{steps}", to_paste("reproduce it", &again));
     }
     let mut judgements = Judgements::default();

@@ -14,10 +14,11 @@ use crate::host::Job;
 use crate::record::evidence::Evidence;
 use crate::record::idle_faults::IdleFaults;
 use crate::record::picture::timeline;
+use crate::record::report::{Report, Verdict};
 use crate::scenario::Script;
 
 use super::Tool;
-use super::input::{generate_or_load, time};
+use super::input::{generate_or_load, seed, time};
 use super::interrupt::Interrupt;
 use super::output::{
     BAD_INPUT, INTERRUPTED, Target, count, print, print_error, steps_after_shrink, to_paste,
@@ -30,6 +31,9 @@ pub(crate) struct ShrinkArgs {
     /// A seed or a scenario file that fails
     #[arg(value_name = "SEED|FILE")]
     what: PathBuf,
+    /// Uses this seed instead of the scenario's own
+    #[arg(long, value_name = "SEED", value_parser = seed)]
+    seed: Option<u64>,
     /// Writes the short scenario to this file [default: scenarios/found/PROPERTY-NAME.toml]
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
@@ -44,7 +48,7 @@ pub(crate) struct ShrinkArgs {
 /// Shrinks a failure, and returns the exit code.
 pub(crate) fn run(tool: &Tool, args: &ShrinkArgs) -> u8 {
     let mut scenario = match generate_or_load(tool, &args.what) {
-        Ok(scenario) => scenario.drawn(),
+        Ok(scenario) => scenario.with_seed(args.seed.unwrap_or(scenario.seed)).drawn(),
         Err(code) => return code,
     };
     // Open the output file first, so that a bad path wastes no work. Without `--output` that must wait, since the name
@@ -115,9 +119,8 @@ fn finish(
     let again = tool.testbed.run(&found, Job::Plain);
     if fingerprint(&again) != goal {
         print_error(&format!("nondeterminism: the shrunk scenario did not violate {goal} again"));
-        return crate::record::report::Verdict::Nondeterminism.code();
+        return Verdict::Nondeterminism.code();
     }
-    let finding = again.findings().next().unwrap_or_default();
     let from = size(scenario);
     let to = size(&found);
     let fails = if goal == EXPECTATION {
@@ -125,9 +128,6 @@ fn finish(
     } else {
         format!("violates {goal}")
     };
-    found.story =
-        format!("Shrunk from {}, which {fails}, from {from} to {to}:\n{finding}", scenario.name);
-    IdleFaults::of(&again).add_to(&mut found.story);
     let mut spread = String::new();
     // A scenario that is still long would overrun the time limit.
     if shrunk.complete {
@@ -139,12 +139,22 @@ fn finish(
         spread = format!("the result fails on {failed} of {} other seeds{advice}\n", others.len());
         add_answers(&mut found, &again, &others);
     }
+    let story = |report: &Report| {
+        let finding = report.findings().next().unwrap_or_default();
+        let name = &scenario.name;
+        let mut story =
+            format!("Shrunk from {name}, which {fails}, from {from} to {to}:\n{finding}");
+        IdleFaults::of(report).add_to(&mut story);
+        story
+    };
+    // The findings must name the lines of the new file, which begin below its story.
+    found.story = story(&again);
+    let parsed = Script::from_toml(output, &found.to_toml());
+    let explained = tool.testbed.run(parsed.as_ref().unwrap_or(&found), Job::Explain(&again));
+    found.story = story(&explained);
     let text = found.to_toml();
     let code = target.write(again.verdict().code(), &text);
-    // The findings must name the lines of the new file.
-    let found = Script::from_toml(output, &text).unwrap_or(found);
     let looks = output.with_extension("html");
-    let explained = tool.testbed.run(&found, Job::Explain(&again));
     if let Err(error) = std::fs::write(&looks, timeline(&explained, &[])) {
         print_error(&format!("{}: cannot save the timeline: {error}", looks.display()));
     }

@@ -39,7 +39,7 @@ pub(crate) fn input(input: &MemberInput) -> impl Display {
         MemberInput::Request { ticket, request } => write!(f, "request {}: {request}", ticket.0),
         MemberInput::Committed(entries) => write!(f, "committed entries: {}", entries.len()),
         MemberInput::Role(Role::Leader { term, barrier }) => {
-            write!(f, "leads term {term}, barrier {barrier}")
+            write!(f, "leads term {term}, after log entry {barrier}")
         }
         MemberInput::Role(Role::Follower { leader: Some(leader) }) => {
             write!(f, "follows member {leader}")

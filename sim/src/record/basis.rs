@@ -18,6 +18,10 @@ impl Basis {
         Self { log: shows(&["S5"]), stores: shows(&["S4b"]), tap: shows(&["S6b", "SPEC", "S21"]) }
     }
 
+    pub(crate) fn is_complete(self) -> bool {
+        self.log && self.stores && self.tap
+    }
+
     /// Whether the members' inputs and outputs were checked.
     pub(crate) fn has_tap(self) -> bool {
         self.tap

@@ -315,7 +315,9 @@ impl Recorder {
                 } else {
                     format!(", {survived} of {in_flight} uncommitted entries survive")
                 };
-                format!("member {leader} is elected for term {term}, barrier {barrier}{lost}")
+                format!(
+                    "member {leader} is elected for term {term}, after log entry {barrier}{lost}"
+                )
             }
             Note::NotElected { candidate, why } => {
                 format!("member {candidate} is not elected: {why}")

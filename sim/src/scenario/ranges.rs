@@ -95,8 +95,10 @@ impl Script {
             let text = join(&write(step), &write(highest[&step.position]));
             // The parser gives the longest time to a length that the file leaves out.
             let endless =
-                ["for", "hold", "lasts"].map(|key| format!(", {key} = \"{}\"", Span(LONGEST)));
-            endless.iter().fold(text, |text, field| text.replace(field, ""))
+                ["for", "hold", "lasts"].map(|key| format!("{key} = \"{}\"", Span(LONGEST)));
+            endless.iter().fold(text, |text, field| {
+                text.replace(&format!(", {field}"), "").replace(&format!("{field}, "), "")
+            })
         }
     }
 

@@ -88,9 +88,9 @@ fn invalid_scenario_exits_2() {
 
 #[test]
 fn unsupported_schema_rejected() {
-    let (code, message) = refused("schema = 10\n");
+    let (code, message) = refused("schema = 11\n");
     assert_eq!(code, 125);
-    assert!(message.contains("schema 10, but this version replays schemas 1 to 9"), "{message}");
+    assert!(message.contains("schema 11, but this version replays schemas 1 to 10"), "{message}");
 }
 
 #[test]
@@ -110,11 +110,7 @@ fn piped_output_is_plain_text() {
     let summary = sim(&["run", file]);
     let trace = sim(&["replay", file]);
     assert_eq!((code(&summary), code(&trace)), (0, 0));
-    assert!(
-        stdout(&summary).contains("clean: 1 scenario: 1 clean, 0 failed;"),
-        "{}",
-        stdout(&summary)
-    );
+    assert!(stdout(&summary).contains("clean: 1 scenario passed;"), "{}", stdout(&summary));
     assert!(stdout(&trace).contains("granted lease 7, ttl 10s"), "{}", stdout(&trace));
     assert!(!stdout(&summary).contains('\u{1b}') && !stdout(&trace).contains('\u{1b}'));
 }

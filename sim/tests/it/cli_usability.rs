@@ -325,11 +325,11 @@ fn failures_are_reported_immediately() {
     );
     assert!(errors.contains(&news), "{errors}");
     assert!(
-        last_line(&text).starts_with("expectation failed: 2 scenarios: 1 clean, 1 failed; "),
+        last_line(&text).starts_with("expectation failed: 1 of 2 scenarios failed; "),
         "{text}"
     );
     let (_, text, _) = sim(&["fuzz", "--seeds", "2"]);
-    assert!(last_line(&text).starts_with("clean: 2 seeds: 2 clean, 0 failed; "), "{text}");
+    assert!(last_line(&text) == "clean: all 2 seeds passed", "{text}");
 }
 
 #[test]
@@ -496,7 +496,7 @@ fn cyclic_and_dangling_symlinks() {
     symlink(&path, inside("the-same.toml")).expect("it can be made");
     let (code, text, _) = sim(&[OsStr::new("run"), directory.path().as_os_str()]);
     assert_eq!(code, 0);
-    assert!(last_line(&text).starts_with("clean: 1 scenario: "), "{text}");
+    assert!(last_line(&text).starts_with("clean: 1 scenario passed"), "{text}");
     symlink("no/such/file", inside("gone.toml")).expect("it can be made");
     let (code, _, errors) = sim(&[OsStr::new("run"), directory.path().as_os_str()]);
     assert_eq!(code, 2);

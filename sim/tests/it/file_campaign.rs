@@ -56,7 +56,8 @@ fn counts_saves_and_shrinks_a_missed_expectation() {
         assert!(text.contains(part) && here.read("all.html").contains(part), "{part}: {text}");
     }
     assert!(
-        text.contains("\nexpectation failed: 1 file, 12 seeds") && !text.contains("safety"),
+        text.ends_with(&format!("\nexpectation failed: {} of 12 seeds failed\n", missed.len()))
+            && !text.contains("safety"),
         "{text}"
     );
 
@@ -172,7 +173,7 @@ fn log_flag_moves_or_skips_files() {
         text.contains("skipped: ./b.toml needs the log modelled: line 4 has `elect`"),
         "{text}"
     );
-    assert!(text.contains("clean: ./a.toml on raft, 2 seeds") && !text.contains("note:"), "{text}");
+    assert!(text.contains("./a.toml on raft, 2 seeds:") && !text.contains("note:"), "{text}");
     here.sim("fuzz b.toml --log raft", 4);
     let bound =
         Directory::with(&[("a.toml", &format!("log.required = true\n{}", here.read("a.toml")))]);

@@ -42,7 +42,7 @@ fn hints(text: &str) -> Vec<&str> {
 fn default_run_in_empty_directory() {
     let installed = Installed::new();
     let text = installed.sim("", 0);
-    assert!(text.contains("clean: 12 scenarios: 12 clean"), "{text}");
+    assert!(text.contains("clean: all 12 scenarios passed"), "{text}");
     installed.sim("run", 4);
 }
 

@@ -116,48 +116,45 @@ impl<'a> Failures<'a> {
                 Vec::from_iter(outcomes.iter().take(8).map(|it| it.seed.to_string())).join(", ");
             let more = if outcomes.len() > 8 { ", …" } else { "" };
             let all = count(outcomes.len(), "seed", "seeds");
-            let _ = writeln!(
-                text,
-                "{} in {all}: {seeds}{more}",
-                tool.headline(verdict_of(first), fingerprint)
-            );
-            for finding in first.findings.iter().take(5) {
-                let _ = writeln!(text, "  {finding}");
-            }
-            let scenario = &self.scenario(first.seed);
-            let explained =
-                tool.testbed.run(scenario, Job::Explain(&tool.testbed.run(scenario, Job::Plain)));
-            let is_brief = fingerprint == EXPECTATION && !tool.verbose;
-            let evidence = Evidence::of(&explained);
-            text.push_str(&if is_brief { evidence.excerpt() } else { evidence }.to_text("  | "));
+            let headline = match fingerprint {
+                EXPECTATION => MISSED.to_owned(),
+                _ => tool.headline(verdict_of(first), fingerprint),
+            };
+            let _ = writeln!(text, "{headline} in {all}: {seeds}{more}");
+            text += &self.explain(first);
             let command = &tool.called.command;
             let name = self.argument(first);
             let saved = self.saved_file(first);
             let _ =
                 writeln!(text, "  # timeline: {}", self.directory(first).join(TIMELINE).display());
             text.push_str(&to_paste("reproduce it", &format!("{command} replay {name}")));
-            if is_brief {
-                let _ = writeln!(
-                    text,
-                    "{}",
-                    to_paste("shrink it", &format!("{command} shrink {name}"))
-                );
-                continue;
-            }
             if tool.verbose && self.is_generated(first) {
                 let again = format!("{command} replay {saved}");
                 text.push_str(&to_paste("the same, if the generator has changed", &again));
             }
-            let _ = writeln!(text, "{}", next_steps(tool, &name, &saved));
+            let _ = writeln!(text, "{}", next_steps(tool, fingerprint, &name, &saved));
         }
         text
+    }
+
+    /// A run's findings, and their evidence. That of a missed expectation is only an excerpt.
+    pub(super) fn explain(&self, outcome: &Outcome) -> String {
+        let scenario = &self.scenario(outcome.seed);
+        let run = |job| self.tool.testbed.run(scenario, job);
+        let first = run(Job::Plain);
+        let explained = run(Job::Explain(&first));
+        let is_brief = outcome.fingerprint == EXPECTATION && !self.tool.verbose;
+        let evidence = Evidence::of(&explained);
+        let findings =
+            String::from_iter(outcome.findings.iter().take(5).map(|it| format!("  {it}\n")));
+        findings + &if is_brief { evidence.excerpt() } else { evidence }.to_text("  | ")
     }
 
     fn is_generated(&self, outcome: &Outcome) -> bool {
         !outcome.guided && self.file.is_none()
     }
 
-    fn saved_file(&self, outcome: &Outcome) -> String {
+    pub(super) fn saved_file(&self, outcome: &Outcome) -> String {
         quote_path(self.path(outcome))
     }
 
@@ -201,6 +198,8 @@ pub(crate) fn keep(path: &Path, scenario: &Script, report: &Report, explained: &
     written.is_ok()
 }
 
+/// Names the failures that are only missed expectations.
+pub(super) const MISSED: &str = "an expectation was missed";
 /// The number of seeds saved per fingerprint.
 const KEPT: usize = 4;
 pub(super) const FAILURES: &str = "target/sim/failures";

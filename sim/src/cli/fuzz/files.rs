@@ -5,9 +5,8 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
-use super::summary::{basis_line, details, heading, totals};
+use super::summary::{details, ending, heading};
 use super::{Failures, FuzzArgs, NO_SEED, answers, describe, page, search};
-use crate::campaign::EXPECTATION;
 use crate::campaign::files::{FileCampaign, FileTally, SCHEMA, Skipped};
 use crate::campaign::seeds::{Ended, Plan};
 use crate::cli::Tool;
@@ -106,7 +105,7 @@ pub(crate) fn show(
     } else {
         campaign.verdict().code()
     };
-    let mut text = details(tool, &total) + &skipped(campaign);
+    let mut text = details(tool, &total);
     let mut described = String::new();
     for (file, failures) in campaign.files.iter().zip(failures) {
         failures.save_shortest(&file.tally);
@@ -114,25 +113,17 @@ pub(crate) fn show(
             continue;
         }
         described += &failures.describe(&file.tally);
-        let _ = writeln!(text, "{}: {}", heading(tool, file.verdict(), &file.tally), title(file));
+        let _ = match campaign.files.len() {
+            1 => writeln!(text, "{}:", title(file)),
+            _ => writeln!(text, "{}: {}", heading(tool, file.verdict(), &file.tally), title(file)),
+        };
         text += &answers::text(file, failures, tool.verbose || campaign.files.len() == 1);
     }
     let prints = json.leaves_stdout() && !total.seeds.is_empty();
     let code = json.write_json(code, &serde_json::to_value(campaign).expect("its keys are text"));
     if prints {
-        let files = count(campaign.files.len(), "file", "files");
-        let skipped = match campaign.skipped.len() {
-            0 => String::new(),
-            skipped => format!(" ({skipped} more skipped)"),
-        };
-        let verdict = heading(tool, campaign.verdict(), &total);
-        let verdict = format!("{verdict}: {files}{skipped}, {}\n", totals(&total));
-        if campaign.files.len() == 1 && total.failures().into_keys().eq([EXPECTATION]) {
-            // The engine has kept its properties, so the answer to the file's question comes last.
-            print(&format!("{described}{verdict}{text}"));
-        } else {
-            print(&format!("{described}{text}{}{verdict}", basis_line(tool, &total)));
-        }
+        let ending = ending(tool, campaign.verdict(), &total);
+        print(&format!("{described}{text}{}{ending}", skipped(campaign)));
     }
     code
 }

@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 use std::fmt::{self, Display, Write as _};
 use std::path::{Component, Path, PathBuf};
 
-use super::failures::{Failures, TIMELINE, kept};
-use super::summary::{heading, totals};
+use super::failures::{Failures, MISSED, TIMELINE, kept};
+use super::summary::{heading, limits, totals};
+use crate::campaign::EXPECTATION;
 use crate::campaign::seeds::{Outcome, Tally};
 use crate::cli::Tool;
+use crate::cli::output::{next_steps, to_paste};
 use crate::judge::Situation;
 use crate::record::reach::Cell;
 use crate::record::report::Verdict;
@@ -17,14 +19,17 @@ use strum::VariantArray as _;
 /// Renders the page around the HTML of its `sections`.
 pub(super) fn render(tool: &Tool, verdict: Verdict, tally: &Tally, sections: &str) -> String {
     let class = if verdict == Verdict::Clean { "good" } else { "bad" };
+    let totals = totals(verdict, tally);
+    let limits = limits(tool, verdict, tally);
     let verdict = heading(tool, verdict, tally).word;
     format!(
         "<!doctype html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n\
-         <title>campaign: {verdict}</title>\n<meta name=\"viewport\" content=\"width=device-width\">\n\
+         <title>{verdict}: {totals}</title>\n<meta name=\"viewport\" content=\"width=device-width\">\n\
          <meta http-equiv=\"Content-Security-Policy\" content=\"default-src 'none'; style-src 'unsafe-inline'\">\n\
          <style>{STYLE}</style>\n</head>\n<body>\n\
-         <h1><span class=\"{class}\">{verdict}</span> {}</h1>\n{sections}</body>\n</html>\n",
-        escaped(&totals(tally)),
+         <h1><span class=\"{class}\">{verdict}</span> {totals}</h1>\n<p>{}</p>\n{sections}</body>\n</html>\n",
+        escaped(&limits),
+        totals = escaped(&totals),
     )
 }
 
@@ -87,19 +92,26 @@ pub(super) fn failures(saved: &Failures<'_>, tally: &Tally, path: &Path) -> Stri
             0 => String::new(),
             more => format!(" and {more} more"),
         };
+        let name = saved.argument(first);
+        let replay =
+            to_paste("reproduce it", &format!("{} replay {name}", saved.tool.called.command));
         // Writing to a string cannot fail.
         let _ = write!(
             page,
-            "<section><h3>{} in {} of {} seeds</h3>\n<p>{}</p>\n\
-             <p>seeds {}{more}; the first ones have a timeline</p>\n\
-             <pre>{command} replay {name}\n{command} shrink {name}\n{command} why {name}</pre></section>\n",
-            escaped(&saved.tool.label(fingerprint)),
+            "<section><h3>{} in {} of {} seeds</h3>\n<pre>{}</pre>\n\
+             <p>seeds {}{more}; the first ones have a timeline</p>\n<pre>{}</pre></section>\n",
+            escaped(&if fingerprint == EXPECTATION {
+                MISSED.to_owned()
+            } else {
+                saved.tool.label(fingerprint)
+            }),
             outcomes.len(),
             tally.seeds.len(),
-            escaped(first.findings.first().map_or("", String::as_str)),
+            escaped(&saved.explain(first)),
             seeds.join(", "),
-            name = escaped(&saved.argument(first)),
-            command = escaped(&saved.tool.called.command).to_string(),
+            escaped(
+                &(replay + &next_steps(saved.tool, fingerprint, &name, &saved.saved_file(first)))
+            ),
         );
     }
     page
@@ -262,7 +274,8 @@ mod tests {
             "timeline.html\">5</a>; the",
             "S2: 1 &lt; 2 &amp; &quot;so&quot;",
             "href=\"../../target/sim/failures/S2/seed-5/timeline.html\"",
-            "cargo sim replay 5\ncargo sim shrink 5\ncargo sim why 5",
+            "safety</span> 1 of 3 seeds failed</h1>",
+            "cargo sim replay 5\n  # shrink it\n  cargo sim shrink 5\n",
             "1 of 2 marks were reached; the last new one after 2 of 3 seeds",
             "<tr class=\"none\"><th>rare</th>",
             "default-src 'none'",

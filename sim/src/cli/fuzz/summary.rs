@@ -7,7 +7,7 @@ use strum::VariantArray as _;
 use super::Failures;
 use crate::campaign::seeds::{Ended, Outcome, Tally};
 use crate::cli::Tool;
-use crate::cli::output::{Heading, count, painted};
+use crate::cli::output::{Heading, painted, passed_or_failed, unchecked_liveness};
 use crate::compat::successor;
 use crate::judge::{Property, Situation};
 use crate::record::basis::Basis;
@@ -21,7 +21,7 @@ pub(super) fn summary(failures: &Failures<'_>, tally: &Tally) -> String {
     for what in tally.vacuous() {
         let _ = writeln!(text, "{}: {what}", painted(Verdict::Vacuous));
     }
-    text + &basis_line(failures.tool, tally) + &verdict_line(failures.tool, tally)
+    text + &ending(failures.tool, tally.verdict(), tally)
 }
 
 /// What `--verbose` adds.
@@ -43,8 +43,21 @@ pub(super) fn smoke_test_failure(what: &str) -> String {
     format!("the smoke test on real files and threads failed: {what}")
 }
 
-/// Says in one line how many properties were checked, and from which sources.
-pub(super) fn basis_line(tool: &Tool, tally: &Tally) -> String {
+/// What limits the verdict, and then the verdict.
+pub(super) fn ending(tool: &Tool, verdict: Verdict, tally: &Tally) -> String {
+    let heading = heading(tool, verdict, tally);
+    format!("{}{heading}: {}\n", limits(tool, verdict, tally), totals(verdict, tally))
+}
+
+/// Says what was not checked.
+pub(super) fn limits(tool: &Tool, verdict: Verdict, tally: &Tally) -> String {
+    let checked = tally.judged.get(LIVENESS_MARKER.id()).copied().unwrap_or(0);
+    let clean = if verdict == Verdict::Clean { tally.seeds.len() } else { 0 };
+    basis_line(tool, tally) + &unchecked_liveness(usize::try_from(checked).unwrap_or(clean), clean)
+}
+
+/// Says how many properties were checked, and from which sources, if the host hides any source or waives a promise.
+fn basis_line(tool: &Tool, tally: &Tally) -> String {
     let current = || tally.judged.iter().filter(|(id, _)| successor(id).is_none());
     let checked = current().filter(|(_, count)| **count > 0).map(|(id, _)| id.as_str());
     let checked: Vec<_> = checked.collect();
@@ -58,7 +71,11 @@ pub(super) fn basis_line(tool: &Tool, tally: &Tally) -> String {
     if !waived.is_empty() {
         let _ = write!(line, "; the host does not promise {}", waived.join(" or "));
     }
-    line + "\n"
+    if tool.verbose || !basis.is_complete() || !waived.is_empty() {
+        line + "\n"
+    } else {
+        String::new()
+    }
 }
 
 /// Formats the check counts, fault counters, coverage and speed.
@@ -82,6 +99,8 @@ fn statistics(tally: &Tally) -> String {
         .map(|outcome| format!("{} ({} ms)", outcome.seed, outcome.wall_us / 1_000))
         .collect();
     let _ = writeln!(text, "checks: {}", judged.join(", "));
+    let _ = writeln!(text, "requests acknowledged: {}", tally.acknowledged);
+    let _ = writeln!(text, "seeds also run in a fresh process: {}", tally.verified);
     let inputs = |property: Property| tally.judged.get(property.id()).copied().unwrap_or(0);
     let specified = inputs(Property::SPEC);
     let all = inputs(Property::S15).max(1);
@@ -133,40 +152,34 @@ fn describe_reach(tally: &Tally) -> String {
     )
 }
 
-/// The campaign's verdict in one line.
-fn verdict_line(tool: &Tool, tally: &Tally) -> String {
-    format!("{}: {}\n", heading(tool, tally.verdict(), tally), totals(tally))
-}
-
-/// The counts that follow the verdict.
-pub(super) fn totals(tally: &Tally) -> String {
+/// The words that follow the verdict.
+pub(super) fn totals(verdict: Verdict, tally: &Tally) -> String {
     let seeds = tally.seeds.len();
-    let clean = tally.seeds.iter().filter(|outcome| outcome.fingerprint.is_empty()).count();
-    // The rule of three gives a 95 % bound, which says nothing for up to three seeds.
-    let bound = match seeds {
-        4.. if clean == seeds => format!(" (p < {:.4})", 3.0 / seeds as f64),
-        _ => String::new(),
-    };
-    let kinds = match tally.failures().len() {
-        0 => String::new(),
-        kinds => format!(" in {}", count(kinds, "way", "ways")),
-    };
-    let early = match tally.ended {
+    let failed = tally.seeds.iter().filter(|outcome| !outcome.fingerprint.is_empty()).count();
+    let mut text = passed_or_failed(failed, seeds, "seed");
+    if let kinds @ 2.. = tally.failures().len() {
+        let _ = write!(text, ", in {kinds} ways");
+    }
+    if verdict == Verdict::Vacuous {
+        text += ", but a fault or a check never took place";
+    } else if verdict == Verdict::Clean && seeds > 3 {
+        let _ =
+            write!(text, "; a failure in under {}% of seeds could have been missed", bound(seeds));
+    }
+    text += match tally.ended {
         Ended::Done => "",
         Ended::Failures => "; stopped after ten different failures (continue with --keep-going)",
         Ended::Interrupted => "; interrupted",
     };
-    let machine = tally.machine.iter().map(|what| format!("; {}", smoke_test_failure(what)));
-    let machine: String = machine.collect();
-    format!(
-        "{}: {clean} clean, {} failed{kinds}{bound}; liveness checked in {}; requests acknowledged: {}; \
-         seeds also run in a fresh process: {}{early}{machine}",
-        count(seeds, "seed", "seeds"),
-        seeds - clean,
-        tally.judged.get(LIVENESS_MARKER.id()).unwrap_or(&0),
-        tally.acknowledged,
-        tally.verified,
-    )
+    text.extend(tally.machine.iter().map(|what| format!("; {}", smoke_test_failure(what))));
+    text
+}
+
+/// The percentage of failing seeds that so many clean ones rule out with 95 % confidence, by the rule of three. It is
+/// rounded up to two digits.
+fn bound(seeds: usize) -> f64 {
+    let scale = 10_usize.pow((seeds / 3).ilog10());
+    (300 * scale).div_ceil(seeds) as f64 / scale as f64
 }
 
 /// The summary lists the IDs of the checked properties only if there are at most this many.
@@ -198,7 +211,8 @@ mod tests {
 
     fn line(tally: &Tally) -> String {
         let tool = Tool::of(crate::host::Testbed::new());
-        anstream::adapter::strip_str(&verdict_line(&tool, tally)).to_string()
+        let text = anstream::adapter::strip_str(&ending(&tool, tally.verdict(), tally)).to_string();
+        text.lines().last().unwrap().to_owned()
     }
 
     /// A missed expectation has the verdict `Safety`, whatever else its run violates.
@@ -219,13 +233,22 @@ mod tests {
     fn verdict_counts_failures() {
         let clean = |seeds| (0..seeds).map(|seed| outcome(seed, Verdict::Clean, "")).collect();
         let words = |seeds| line(&tally(seeds));
-        assert!(words(clean(1)).starts_with("clean: 1 seed: 1 clean, 0 failed; "));
-        assert!(words(clean(3)).starts_with("clean: 3 seeds: 3 clean, 0 failed; "));
-        assert!(words(clean(4)).starts_with("clean: 4 seeds: 4 clean, 0 failed (p < 0.7500); "));
-        let mut seeds: Vec<Outcome> = clean(1);
-        seeds.push(outcome(1, Verdict::Liveness, "L6"));
-        let begin = "liveness: 2 seeds: 1 clean, 1 failed in 1 way; ";
-        assert!(words(seeds.clone()).starts_with(begin), "{}", words(seeds));
+        assert_eq!(words(clean(1)), "clean: 1 seed passed");
+        assert_eq!(words(clean(3)), "clean: all 3 seeds passed");
+        let bounded =
+            "clean: all 4 seeds passed; a failure in under 75% of seeds could have been missed";
+        assert_eq!(words(clean(4)), bounded);
+        let mut seeds: Vec<Outcome> = clean(4);
+        seeds.push(outcome(4, Verdict::Liveness, "L6"));
+        assert_eq!(words(seeds.clone()), "liveness: 1 of 5 seeds failed");
+        seeds.push(outcome(5, Verdict::Liveness, "L7"));
+        assert_eq!(words(seeds), "liveness: 2 of 6 seeds failed, in 2 ways");
+    }
+
+    #[test]
+    fn bound_is_rounded_up() {
+        let bounds = [7, 20, 100, 200, 700, 4_000, 20_000].map(|seeds| bound(seeds).to_string());
+        assert_eq!(bounds, ["43", "15", "3", "1.5", "0.43", "0.075", "0.015"]);
     }
 
     #[test]
@@ -234,7 +257,7 @@ mod tests {
         let tally = Tally { machine: Some("no room".to_owned()), ..tally(seeds) };
         assert_eq!(tally.verdict(), Verdict::Safety);
         let words = line(&tally);
-        assert!(words.starts_with("safety: 1 seed: 1 clean"), "{words}");
+        assert!(words.starts_with("safety: 1 seed passed; the smoke test"), "{words}");
         assert!(words.contains("no room"));
     }
 }

@@ -57,7 +57,7 @@ impl World {
                     ""
                 };
                 format!(
-                    "the guarantee of {lapsed} has run out, first that of {name} at {}{hint}",
+                    "{lapsed} could not renew in time, first {name} at {}{hint}",
                     text::moment(at)
                 )
             }

@@ -80,7 +80,7 @@ fn only_a_writer_lapses_on_slow_disks() {
          step = [{ at = '3s', slow-disk = { member = 'all', by = '8s' } }]\nexpect = [{ at = '20s', lapsed = 0 }]",
     );
     for log in LOGS {
-        assert_missed(&on(log, &text), "has run out");
+        assert_missed(&on(log, &text), "could not renew in time");
         clean(&on(log, &edited(&text, "'8s'", "'80ms'")), 0);
         clean(&on(log, &edited(&text, "true", "false")), 0);
     }
@@ -124,7 +124,7 @@ fn client_with_one_endpoint_waits_for_its_member() {
             "schema = 9\nherd = [{{ leases = 6, ttl = '10s', {client}, endpoints = 1 }}]\n\
             step = [{{ stop = {{ member = 'follower', for = '11s' }} }}]\nexpect = [{{ lapsed = 0 }}]"
         );
-        assert_missed(&text, "the guarantee of 2 clients");
+        assert_missed(&text, "2 clients could not renew");
         clean(&edited(&text, "11s", "2s"), 0);
         clean(&edited(&text, ", endpoints = 1", ""), 0);
     }
@@ -138,7 +138,7 @@ fn machine_without_power_is_silent_to_loops_in_schema_9() {
     );
     clean(&old, 0);
     let text = edited(&old, "schema = 8", "schema = 9");
-    assert_missed(&text, "the guarantee of 2 clients");
+    assert_missed(&text, "2 clients could not renew");
     line(&replay(&text, 0), "unacknowledged");
     clean(&edited(&text, "crash", "kill"), 0);
     clean(&edited(&text, "timeout = '5s'", "timeout = '2s'"), 0);
@@ -148,7 +148,7 @@ fn machine_without_power_is_silent_to_loops_in_schema_9() {
 fn cut_link_loses_sessions_to_the_retransmission_timer() {
     let text = "schema = 9\nherd = [{ leases = 100, ttl = '20s', client = 'etcd' }]\n\
         step = [{ lose-requests = { member = 'all', for = '8s' } }]\nexpect = [{ lapsed = 0 }]";
-    assert_missed(text, "has run out");
+    assert_missed(text, "could not renew in time");
     clean(&edited(text, "8s", "6s"), 0);
 }
 

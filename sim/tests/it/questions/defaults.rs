@@ -201,9 +201,14 @@ fn seed_of_the_file_does_not_change_a_campaign() {
 fn miss_is_brief_and_shows_its_cause() {
     let here = Directory::with(&[("a.toml", &edited(&shipped("failover"), ", pings = true", ""))]);
     let printed = here.sim("fuzz a.toml --seeds 6", 1);
-    assert!(printed.lines().count() <= 28 && printed.contains("fresh process: 4\n"), "{printed}");
+    assert!(
+        printed.lines().count() <= 30 && printed.matches("expectation failed").count() == 1,
+        "{printed}"
+    );
     assert_eq!(printed.matches(" replay ").count(), 1, "{printed}");
-    assert!(printed.lines().last().unwrap().contains("clients that lapsed: "), "{printed}");
+    let advice =
+        "give herd-1 a range: ttl = \"30s..90s\"\nexpectation failed: 6 of 6 seeds failed\n";
+    assert!(printed.ends_with(advice), "{printed}");
     let after = |start| printed.split_once(start).unwrap().1.split_whitespace().next().unwrap();
     let saved = after("for example in ");
     for key in [

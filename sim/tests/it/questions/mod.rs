@@ -63,10 +63,10 @@ fn assert_missed(text: &str, found: &str) {
 #[test]
 fn shipped_questions_fail_when_staged() {
     for (name, (from, to), found) in [
-        ("failover", (", pings = true", ""), "has run out"),
-        ("patroni-outage", ("1s..4s", "15s"), "has run out"),
-        ("client-go-outage", ("1s..4s", "15s"), "has run out"),
-        ("which-ttl-survives", ("20s..30s", "2s..2.1s"), "has run out"),
+        ("failover", (", pings = true", ""), "could not renew in time"),
+        ("patroni-outage", ("1s..4s", "15s"), "could not renew in time"),
+        ("client-go-outage", ("1s..4s", "15s"), "could not renew in time"),
+        ("which-ttl-survives", ("20s..30s", "2s..2.1s"), "could not renew in time"),
         ("standby-takes-over", ("ttl = \"10s\"", "ttl = \"40s\""), "no client holds x"),
         ("rolling-restart", (", for = \"3s\"", ""), "no client holds x"),
         ("two-holders", ("most = 2", "most = 1"), "app-1 and app-2 hold x"),

@@ -196,9 +196,10 @@ fn timeout_below_the_round_trip_is_no_violation() {
             "network.latency = '100ms'\nending.at = '20s'\nexpect = [{ at = '9s', primary = 'any' }]",
         ),
     );
-    assert!(fuzz(&text, 1, 0).contains("liveness checked in 1"));
-    let printed = fuzz(&edited(&text, "\"1s\"", "'100ms'"), 1, 1);
-    assert!(printed.contains("liveness checked in 0") && !printed.contains("safety"), "{printed}");
+    assert!(!fuzz(&text, 1, 0).contains("(liveness)"));
+    let printed = Directory::with(&[("a.toml", &edited(&text, "\"1s\"", "'100ms'"))])
+        .sim("fuzz a.toml --seeds 1 --verbose", 1);
+    assert!(printed.contains(" L6 0,") && !printed.contains("safety"), "{printed}");
 }
 
 #[test]
