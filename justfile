@@ -26,7 +26,7 @@ bless:
     git status --short snapshots sim/src/judge
 
 # Separate from `bless`, because it also builds the example with its bug.
-# updates the output in docs/tutorial.md; check that its text still describes it
+# updates the output in the README and the tutorial; check that their text still describes it
 bless-tutorial:
     .ci/tutorial --bless
 
