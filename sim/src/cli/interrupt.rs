@@ -56,7 +56,7 @@ impl Interrupt {
     pub(crate) fn describe(&self) -> String {
         let running = self.running();
         let names: Vec<_> = running.values().take(SHOWN).cloned().collect();
-        if names.is_empty() { String::new() } else { format!(" ({})", names.join(", ")) }
+        if names.is_empty() { String::new() } else { format!(" (running: {})", names.join(", ")) }
     }
 
     fn running(&self) -> MutexGuard<'_, BTreeMap<usize, String>> {

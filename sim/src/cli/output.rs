@@ -283,7 +283,7 @@ pub(crate) fn unchecked_liveness(checked: usize, clean: usize) -> String {
         _ => format!(" in {} of {clean} runs", clean - checked),
     };
     format!(
-        "not checked{extent}: that all work completes after the faults (liveness); that needs an [ending]\n"
+        "not checked{extent}: that all work completes after the faults (liveness); `ending = {{}}` in a file checks that\n"
     )
 }
 

@@ -183,7 +183,7 @@ fn finish(
 
 /// The search has tried the lowest seeds, which would flatter its result.
 const OTHER_SEEDS: Range<u64> = 100..120;
-const FRAGILE: &str = ", so a later version may pass it with the bug; test it with `fuzz FILE`";
+const FRAGILE: &str = ", so to test a fix, run it on many seeds with `fuzz FILE`";
 
 /// Describes a scenario's size.
 fn size(scenario: &Script) -> String {

@@ -76,7 +76,7 @@ pub(crate) fn run(tool: &Tool, args: &WhyArgs) -> u8 {
         print_error(&format!("{what}: the scenario is {word}, so there is no failure to explain"));
         return BAD_INPUT;
     }
-    let progress = Progress::begin("points", None, &interrupt);
+    let progress = Progress::begin("times tried", None, &interrupt);
     let done = || progress.done();
     let time = args.time.saturating_sub(first.wall);
     let (curve, complete) = deadline::within(time, &interrupt.flag(), |cancelled| {
@@ -144,7 +144,7 @@ fn describe(
         );
     }
     text.push_str(
-        "how often it fails, if the run is kept up to a time and goes on with other seeds:\n",
+        "the run is replayed up to each time, and continued on other seeds; this share of them fails:\n",
     );
     let mut last = None;
     for moment in moments {

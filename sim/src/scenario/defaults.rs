@@ -209,7 +209,7 @@ impl Script {
             omitted.log.then(|| format!("log {}{like}", self.log_name)),
             timeout.map(|it| format!("election timeout {}", Span(it))),
             ranges.environment.ttl.map(|it| format!("a TTL of {}", Span(it))),
-            over.map(|it| format!("clients start over {it}")),
+            over.map(|it| format!("clients start within {it}")),
             duration.map(|it| format!("end at {it}")),
         ];
         parts.into_iter().flatten().reduce(|all, next| format!("{all}; {next}"))

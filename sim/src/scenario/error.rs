@@ -102,6 +102,12 @@ pub(super) fn sentence(error: &toml::de::Error) -> String {
         return syntax(&message);
     };
     let found = found.trim_end_matches(" as i128");
+    // A role is a number by now, which the user would not recognise.
+    if let ("side" | "core", "a sequence") = (field, expected) {
+        return format!(
+            "`{field}`{table} must be a list of members, such as [1, 2] or [\"leader\"]"
+        );
+    }
     if (field, expected) == ("items", "a string") {
         return format!("`items`{table} holds the {found}, but must be an array of strings");
     }

@@ -62,7 +62,8 @@ impl Script {
             };
             Some(format!("{} is {}{detail}", herd.name.escape_debug(), herd.describe_client()?))
         });
-        let recipes = self.has_recipes().then(|| "recipes use lessor's own client".to_owned());
+        let recipes =
+            self.has_recipes().then(|| "`recipe` steps use lessor's own client".to_owned());
         herds.chain(recipes).reduce(|all, next| format!("{all}; {next}"))
     }
 
@@ -70,9 +71,9 @@ impl Script {
     pub(crate) fn describe_server(&self) -> Option<String> {
         (self.host == PartName::DRIVER).then(|| {
             if self.defers_commits() {
-                "lessor-server, not etcd".to_owned()
+                "what lessor-server would do; etcd can differ".to_owned()
             } else {
-                format!("lessor's engine on the log {}, not etcd", self.log_name)
+                format!("what lessor would do on the log {}; etcd can differ", self.log_name)
             }
         })
     }

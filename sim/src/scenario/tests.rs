@@ -226,6 +226,8 @@ fn guessed_key_gets_a_remedy() {
         );
     }
     assert!(Script::from_toml("x.toml", &format!("schema = 10\nstep = [{recipe}]")).is_ok());
+    let side = error("step = [{ partition = { side = 'leader' } }]");
+    assert!(side.ends_with("a list of members, such as [1, 2] or [\"leader\"]"), "{side}");
     let twice = error(&herd("timeout = '1s', patience = '2s'"));
     assert!(twice.contains("`patience` is an old name of `timeout`"), "{twice}");
     assert!(

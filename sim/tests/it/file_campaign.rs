@@ -215,3 +215,19 @@ fn moved_file_is_told_what_it_assumes() {
         "{printed}"
     );
 }
+
+#[test]
+fn shrunk_file_and_page_show_the_miss() {
+    let text = "schema = 10\nlog.name = 'local'\nstep = [{ grant = { lease = 7, ttl = '2s' } }]\n\
+                expect = [{ lease = 7, present = true }]";
+    let here = Directory::with(&[("a.toml", text)]);
+    let printed = here.sim("fuzz a.toml --seeds 2 --html a.html", 1);
+    let evidence = printed.lines().find(|line| line.contains("expired: 7")).unwrap();
+    assert!(here.read("a.html").contains(evidence), "{evidence}");
+    assert!(printed.contains(" --output target/short.toml\n") && !printed.contains("a range"));
+
+    here.sim("shrink a.toml --seed 1 --output short.toml --time 1h", 1);
+    let short = here.read("short.toml");
+    let line = short.lines().position(|line| line == "[[expect]]").unwrap() + 1;
+    assert!(short.contains(&format!("\n# line {line}: ")), "{short}");
+}

@@ -144,7 +144,7 @@ impl World {
         }
         let ScriptExpect { member, ref condition, .. } = self.expectations[number].expect;
         if matches!(condition, Condition::Lapsed(_)) && !self.guarantees().was_given() {
-            return self.skip(number, "no client has had a lease to renew");
+            return self.skip(number, "no client has had a lease to renew; a herd renews only with `renew_every`, `keep_alive` or `client`");
         }
         self.record_result(number, self.mismatch(condition, member), self.found(condition, member));
     }

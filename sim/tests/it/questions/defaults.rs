@@ -16,21 +16,21 @@ fn summary_says_what_was_assumed() {
     for (body, assumed) in [
         (
             &*twice,
-            "a cluster of 3; log raft as in lessor-server; election timeout 1s; clients start over 1s; end at 25s..32s\n",
+            "a cluster of 3; log raft as in lessor-server; election timeout 1s; clients start within 1s; end at 25s..32s\n",
         ),
         (
             &format!("{HERD}\nstep = [{{ pause = {{ member = 'all' }} }}]"),
-            "over 1s; end at 19s..22s\n",
+            "within 1s; end at 19s..22s\n",
         ),
         (&format!("{twice}\nexpect = [{{ within = '40s', leases = 3 }}]"), "end at 46s..53s\n"),
         // The TTL is raised to 6 s.
         (
             "log.election_timeout = '4s'\nherd = [{ leases = 1, ttl = '1s', client = 'etcd' }]",
-            "over 2s; end at 34s\n",
+            "within 2s; end at 34s\n",
         ),
         (
             "herd = [{ leases = 1, ttl = '3s..6s', client = 'etcd' }]",
-            "over 1s..2s; end at 12s..19s\n",
+            "within 1s..2s; end at 12s..19s\n",
         ),
         ("step = [{ depose = {} }]", "log modelled; election timeout 1s; end at 28.333s..38.332s"),
         ("log.name = 'local'", "assumed: a cluster of 1; end at 25s\n"),
@@ -221,8 +221,8 @@ fn miss_is_brief_and_shows_its_cause() {
     ] {
         assert!(here.read(saved).contains(key), "{key}");
     }
-    let trace = here
-        .sim(&format!("replay {saved} --lease {} --events a.jsonl", after("that of herd-1/")), 1);
+    let trace =
+        here.sim(&format!("replay {saved} --lease {} --events a.jsonl", after("first herd-1/")), 1);
     let trace = String::from_iter(trace.lines().filter(|it| !it.starts_with("  |")));
     for text in [&printed, &trace, &here.read("a.jsonl")] {
         assert!(

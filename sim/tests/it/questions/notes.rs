@@ -103,7 +103,11 @@ fn answer_names_its_server() {
     let kill = ("slow-disk = { member = 1, by = '1s',", "kill = { member = 1,");
     assert_note_of_file(&text, "the `slow-disk` in line 4, etcd loses more sessions", &[kill]);
     let modelled = ("members = 1", "members = 1\nlog.name = 'modelled'");
-    assert_note_of_file(&text, "\n  predicts: lessor-server, not etcd\n", &[modelled]);
+    assert_note_of_file(
+        &text,
+        "\n  predicts: what lessor-server would do; etcd can differ\n",
+        &[modelled],
+    );
 }
 
 #[test]
