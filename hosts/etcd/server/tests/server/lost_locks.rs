@@ -101,7 +101,8 @@ async fn check(recovery: Recovery) {
     assert_eq!(within(lost.lost()).await, Error::LockLost);
 
     let ttl = Ttl::from_secs(8);
-    let wait = || tokio::time::sleep(ttl.as_duration());
+    // A bare `sleep` would count from its creation.
+    let wait = async || tokio::time::sleep(ttl.as_duration()).await;
     let attempt = async || lose_lock(recovery, ttl, wait()).await.ok();
     let (lost, rival, _servers) = timing::eventually("a lock", attempt).await;
     assert!(rival.is_valid() && !lost.is_valid());
