@@ -40,7 +40,9 @@ async fn lose_lock(
     let listen = |id: usize| format!("--listen-native-url http://{}", native[id - 1]);
     let mut servers = [1, 2, 3].map(|id| member(id, &peers, &listen(id)));
     servers.iter_mut().for_each(|server| _ = server.spawn());
-    servers[0].ready().await;
+    for server in &mut servers {
+        server.ready().await;
+    }
     let (holder, leases) = session(&native, ttl).await;
     // Member 1 applies the grant before this put.
     put(&servers[0], "kept", "", 0).await;
