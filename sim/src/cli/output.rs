@@ -277,14 +277,12 @@ pub(crate) fn caveats(report: &Report) -> String {
 
 /// The line that says in how many of the clean runs liveness was not checked, if in any.
 pub(crate) fn unchecked_liveness(checked: usize, clean: usize) -> String {
-    let extent = match checked {
-        _ if checked >= clean => return String::new(),
-        0 => String::new(),
-        _ => format!(" in {} of {clean} runs", clean - checked),
-    };
-    format!(
-        "not checked{extent}: that all work completes after the faults (liveness); `ending = {{}}` in a file checks that\n"
-    )
+    const WHAT: &str = "that all work completes after the faults (liveness)";
+    match checked {
+        _ if checked >= clean => String::new(),
+        0 => format!("not checked: {WHAT}; `ending = {{}}` in a file checks that\n"),
+        _ => format!("not checked in {} of {clean} runs: {WHAT}\n", clean - checked),
+    }
 }
 
 /// Counts the runs for a verdict, as in "all 20 seeds passed".

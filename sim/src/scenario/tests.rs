@@ -231,7 +231,7 @@ fn guessed_key_gets_a_remedy() {
     let twice = error(&herd("timeout = '1s', patience = '2s'"));
     assert!(twice.contains("`patience` is an old name of `timeout`"), "{twice}");
     assert!(
-        Scenario::parse("x.toml", &format!("schema = 10\n{}", herd("patience = '2s'"))).is_ok()
+        Script::from_toml("x.toml", &format!("schema = 10\n{}", herd("patience = '2s'"))).is_ok()
     );
 }
 
@@ -426,7 +426,7 @@ fn invalid_header() {
             "schema = 11\nnew_field = 1",
             "x.toml:1: the scenario has schema 11, but this version replays schemas 1 to 10; use the lessor-sim that it was written for",
         ),
-        ("duration = \"1s\"", "x.toml:1: `schema` is missing; add it, for example schema = 9"),
+        ("duration = \"1s\"", "x.toml:1: `schema` is missing; add it, for example schema = 10"),
         ("schema = 1", "x.toml:1: `duration` is missing; add it, for example duration = \"60s\""),
         (
             "schema = 1\nmembers = 8\nduration = \"1s\"",
@@ -444,8 +444,8 @@ fn invalid_header() {
     for (text, expected) in cases {
         assert_eq!(refusal(text), expected);
     }
-    let other = Scenario::parse("x.toml", "schema = 10");
-    assert!(matches!(other, Err(ScenarioError::OtherSchema { found: 10, line: 1, .. })));
+    let other = Scenario::parse("x.toml", "schema = 11");
+    assert!(matches!(other, Err(ScenarioError::OtherSchema { found: 11, line: 1, .. })));
     let wrong = Scenario::parse("x.toml", "schema = ");
     assert!(matches!(wrong, Err(ScenarioError::Invalid { line: 1, .. })));
 }
