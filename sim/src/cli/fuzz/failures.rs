@@ -122,19 +122,24 @@ impl<'a> Failures<'a> {
             };
             let _ = writeln!(text, "{headline} in {all}: {seeds}{more}");
             text += &self.explain(first);
-            let command = &tool.called.command;
-            let name = self.argument(first);
-            let saved = self.saved_file(first);
+            let timeline = self.directory(first).join(TIMELINE);
             let _ =
-                writeln!(text, "  # timeline: {}", self.directory(first).join(TIMELINE).display());
-            text.push_str(&to_paste("reproduce it", &format!("{command} replay {name}")));
-            if tool.verbose && self.is_generated(first) {
-                let again = format!("{command} replay {saved}");
-                text.push_str(&to_paste("the same, if the generator has changed", &again));
-            }
-            let _ = writeln!(text, "{}", next_steps(tool, fingerprint, &name, &saved));
+                writeln!(text, "  # timeline: {}\n{}", timeline.display(), self.commands(first));
         }
         text
+    }
+
+    /// The commands that replay, shrink and explain a failure.
+    pub(super) fn commands(&self, outcome: &Outcome) -> String {
+        let command = &self.tool.called.command;
+        let name = self.argument(outcome);
+        let saved = self.saved_file(outcome);
+        let mut text = to_paste("reproduce it", &format!("{command} replay {name}"));
+        if self.tool.verbose && self.is_generated(outcome) {
+            let again = format!("{command} replay {saved}");
+            text += &to_paste("the same, if the generator has changed", &again);
+        }
+        text + &next_steps(self.tool, &outcome.fingerprint, &name, &saved)
     }
 
     /// A run's findings, and their evidence. That of a missed expectation is only an excerpt.
@@ -154,7 +159,7 @@ impl<'a> Failures<'a> {
         !outcome.guided && self.file.is_none()
     }
 
-    pub(super) fn saved_file(&self, outcome: &Outcome) -> String {
+    fn saved_file(&self, outcome: &Outcome) -> String {
         quote_path(self.path(outcome))
     }
 

@@ -9,7 +9,6 @@ use super::summary::{heading, limits, totals};
 use crate::campaign::EXPECTATION;
 use crate::campaign::seeds::{Outcome, Tally};
 use crate::cli::Tool;
-use crate::cli::output::{next_steps, to_paste};
 use crate::judge::Situation;
 use crate::record::reach::Cell;
 use crate::record::report::Verdict;
@@ -92,9 +91,6 @@ pub(super) fn failures(saved: &Failures<'_>, tally: &Tally, path: &Path) -> Stri
             0 => String::new(),
             more => format!(" and {more} more"),
         };
-        let name = saved.argument(first);
-        let replay =
-            to_paste("reproduce it", &format!("{} replay {name}", saved.tool.called.command));
         // Writing to a string cannot fail.
         let _ = write!(
             page,
@@ -109,9 +105,7 @@ pub(super) fn failures(saved: &Failures<'_>, tally: &Tally, path: &Path) -> Stri
             tally.seeds.len(),
             escaped(&saved.explain(first)),
             seeds.join(", "),
-            escaped(
-                &(replay + &next_steps(saved.tool, fingerprint, &name, &saved.saved_file(first)))
-            ),
+            escaped(&saved.commands(first)),
         );
     }
     page
