@@ -16,7 +16,7 @@ use crate::judge::Subject;
 use crate::record::breakpoint::Breakpoint;
 use crate::record::events::Detail;
 use crate::record::evidence::Evidence;
-use crate::record::lanes::{View, lanes};
+use crate::record::lanes::{LANES_FINDINGS, View, lanes};
 use crate::record::picture::timeline;
 use crate::record::report::{Report, Verdict};
 use crate::record::retries::fold;
@@ -391,8 +391,7 @@ fn text(
         let at = crate::model::text::moment(report.stopped_at.unwrap_or_default());
         let _ = writeln!(text, "  no failure up to {at}; the rest was not replayed");
     }
-    // The lanes begin with the first findings.
-    for finding in replayed.findings().filter(|it| !lanes.contains(it)) {
+    for finding in replayed.findings().skip(if args.lanes { LANES_FINDINGS } else { 0 }) {
         let _ = writeln!(text, "  {finding}");
     }
     format!("{text}{ending}{}: {}{}\n", report.name, Heading::of(replayed), caveats(report))

@@ -17,6 +17,9 @@ pub struct View {
     pub to: Option<u64>,
 }
 
+/// How many findings stand above the lanes.
+pub(crate) const LANES_FINDINGS: usize = 2;
+
 /// Draws the timeline of an events file (docs/reference/events.md).
 #[must_use]
 pub fn lanes(events: &str, view: View) -> String {
@@ -88,7 +91,8 @@ impl<'e> Drawing<'e> {
         let name = word("name");
         let verdict = word("verdict");
         let _ = writeln!(self.text, "{name}: {verdict}; {from} to {to} s, a column is {column} s");
-        for finding in self.header["findings"].as_array().into_iter().flatten().take(2) {
+        for finding in self.header["findings"].as_array().into_iter().flatten().take(LANES_FINDINGS)
+        {
             let _ = writeln!(self.text, "  {}", finding.as_str().unwrap_or_default());
         }
     }
