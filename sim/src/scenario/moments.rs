@@ -126,7 +126,7 @@ impl Script {
             });
             // The cap keeps the sums from overflowing. The caller refuses such a time if it matters.
             began = began.min(2 * LONGEST);
-            let length = step.length().filter(|_| !of_step.length).unwrap_or_default();
+            let length = step.length().filter(|_| of_step.endless.is_none()).unwrap_or_default();
             schedule.over = schedule.over.max(began + length).min(2 * LONGEST);
             schedule.waits.extend(wait.map(|wait| (step.position, wait)));
             has_fault |= step.action.is_harmful();

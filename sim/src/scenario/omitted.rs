@@ -31,7 +31,8 @@ pub(super) struct Omitted {
 #[derive(Debug)]
 pub(super) struct OmittedOfStep {
     pub(super) start: Start,
-    pub(super) length: bool,
+    /// The key of a length that the step leaves out, and that therefore outlasts any run.
+    pub(super) endless: Option<&'static str>,
 }
 
 /// What a step's `at` says.
@@ -64,8 +65,8 @@ impl Omitted {
         repeat_for_all(document);
         for step in tables(document, "step") {
             let start = omitted.of_start(step, schema)?;
-            let length = actions(step).any(|(name, action)| omitted.of_action(name, action));
-            omitted.steps.push(OmittedOfStep { start, length });
+            let endless = actions(step).find_map(|(name, action)| omitted.of_action(name, action));
+            omitted.steps.push(OmittedOfStep { start, endless });
         }
         for herd in tables(document, "herd") {
             omitted.refuse_times(herd, &["until"], "remove it")?;
@@ -144,22 +145,21 @@ impl Omitted {
         Err(diagnostic(at.span(), message))
     }
 
-    /// Returns whether the action lacks a length that older schemas require. It then outlasts any run.
-    fn of_action(&mut self, name: &str, action: &mut DeTable<'_>) -> bool {
-        match (name, word(action, "action")) {
+    /// Returns the key of the action's length, if the action lacks it.
+    fn of_action(&mut self, name: &str, action: &mut DeTable<'_>) -> Option<&'static str> {
+        let key = match (name, word(action, "action").or(word(action, "op"))) {
             // The length of these is also the size of the clock's step.
-            ("client", Some("clock-forward" | "clock-back")) => false,
-            ("client", _) => self.insert(action, "lasts", time(LONGEST)),
-            ("pause", _) => self.insert(action, "for", time(LONGEST)),
-            ("recipe", _) => {
-                let acquires = matches!(word(action, "op"), Some("lock" | "try-lock" | "campaign"));
-                if acquires && !action.contains_key("release") {
-                    self.insert(action, "hold", time(LONGEST));
-                }
-                false
+            ("client", Some("clock-forward" | "clock-back")) => return None,
+            ("client", _) => "lasts",
+            ("pause", _) => "for",
+            ("recipe", Some("lock" | "try-lock" | "campaign"))
+                if !action.contains_key("release") =>
+            {
+                "hold"
             }
-            _ => false,
-        }
+            _ => return None,
+        };
+        self.insert(action, key, time(LONGEST)).then_some(key)
     }
 
     fn of_expectation(&mut self, expect: &mut DeTable<'_>) -> Result<CheckTime, Diagnostic> {

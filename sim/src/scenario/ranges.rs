@@ -93,12 +93,10 @@ impl Script {
                 if is_for_all { step.for_all_members() } else { step.clone() }.action_in_words()
             };
             let text = join(&write(step), &write(highest[&step.position]));
-            // The parser gives the longest time to a length that the file leaves out.
-            let endless =
-                ["for", "hold", "lasts"].map(|key| format!("{key} = \"{}\"", Span(LONGEST)));
-            endless.iter().fold(text, |text, field| {
-                text.replace(&format!(", {field}"), "").replace(&format!("{field}, "), "")
-            })
+            let omitted = self.ranges.as_ref().and_then(|it| it.omitted.of_step(step.position));
+            let Some(key) = omitted.and_then(|it| it.endless) else { return text };
+            let field = format!("{key} = \"{}\"", Span(LONGEST));
+            text.replace(&format!(", {field}"), "").replace(&format!("{field}, "), "")
         }
     }
 

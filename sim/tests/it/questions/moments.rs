@@ -117,6 +117,7 @@ fn run_outlasts_a_stated_hold() {
     let endless = fuzz(&edited(&text, ", hold = '1m'", ""), 1, 1);
     assert!(endless.contains("end at 27s\n") && !endless.contains("`hold`"), "{endless}");
     assert!(!endless.contains("30d"), "{endless}");
+    assert_contains(&fuzz(&edited(&text, "1m", "30d"), 1, 1), &["hold = \"30d\""]);
 }
 
 #[test]
