@@ -36,6 +36,7 @@ fn watches_lag_only_if_the_script_says_so() {
                     etcd.put("config", "", None).await?;
                     client.state(|unseen| *unseen = Some(client.elapsed()));
                     while watch.message().await?.ok_or("ended")?.events().is_empty() {}
+                    // Each access runs the invariant, which must see the delay before the next line clears it.
                     client.state(|_| ());
                     client.state(|unseen| *unseen = None);
                     sleep(SECOND / 4).await;
