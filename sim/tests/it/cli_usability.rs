@@ -579,6 +579,19 @@ fn already_injected_bug_is_reported() {
 }
 
 #[test]
+fn mutants_of_an_unsimulated_crate_are_refused() {
+    let directory = tempfile::tempdir().unwrap();
+    fs::create_dir_all(directory.path().join("scenarios/bugs")).unwrap();
+    // The directory has no package, so even an accepted crate starts no build.
+    for (name, is_refused) in [("lessor-etcd", true), ("lessor-raft", false)] {
+        let mut command = command(&["bugs", "--mutants", "1", "--crate", name]);
+        let (code, _, errors) = printed(command.current_dir(&directory).output().unwrap());
+        assert_eq!(code, 2, "{errors}");
+        assert_eq!(errors.contains("only these: lessor, lessor-raft"), is_refused, "{errors}");
+    }
+}
+
+#[test]
 fn printed_bisect_command_finds_commit() {
     if !machine::has_program("git") {
         return;

@@ -50,6 +50,9 @@ pub(crate) struct BugsArgs {
     /// Draws those at random from this seed, until N of them build, instead of evenly
     #[arg(long, value_name = "SEED", requires = "mutants", value_parser = seed)]
     pub(super) sample: Option<u64>,
+    /// Draws them only from this crate
+    #[arg(long = "crate", value_name = "NAME", requires = "mutants")]
+    pub(super) only_crate: Option<String>,
     /// Injects only every N-th of them, from the I-th on, for I from 1 to N
     #[arg(long, value_name = "I/N", default_value = "1/1", value_parser = shard)]
     pub(super) shard: (u64, u64),

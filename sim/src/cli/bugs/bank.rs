@@ -73,7 +73,7 @@ fn load_all(
     let named: Vec<Simulation> = named.collect::<Result<_, _>>()?;
     let root = workspace.join(if args.mutants.is_some() { Path::new(MUTANTS) } else { folder });
     if let Some(most) = args.mutants {
-        write_mutants(workspace, &root, most, args.sample, &named)?;
+        write_mutants(workspace, &root, most, args, &named)?;
     }
     let nested = if args.all { nested_banks(&root) } else { Vec::new() };
     let mut numbers = 0..;
@@ -158,14 +158,24 @@ fn write_mutants(
     workspace: &Path,
     directory: &Path,
     most: usize,
-    sample: Option<u64>,
+    args: &BugsArgs,
     simulations: &[Simulation],
 ) -> Result<(), String> {
     let mut list = Command::new("cargo");
     list.args(["mutants", "--list", "--json", "--diff", "--no-config"]);
-    for package in BTreeSet::from_iter(
-        simulations.iter().chain([&Simulation::Campaign]).flat_map(Simulation::packages),
-    ) {
+    let simulated =
+        simulations.iter().chain([&Simulation::Campaign]).flat_map(Simulation::packages);
+    let mut packages = BTreeSet::from_iter(simulated.copied());
+    if let Some(name) = args.only_crate.as_deref() {
+        if !packages.contains(name) {
+            let names = Vec::from_iter(packages).join(", ");
+            return Err(format!(
+                "--crate is {name:?}, but the simulations run only these: {names}"
+            ));
+        }
+        packages.retain(|package| *package == name);
+    }
+    for package in packages {
         list.args(["--package", package]);
     }
     for files in UNSIMULATED {
@@ -179,7 +189,7 @@ fn write_mutants(
         ));
     }
     let listed = String::from_utf8_lossy(&listed.stdout);
-    let patches = match sample {
+    let patches = match args.sample {
         Some(seed) => mutants::sample(&listed, most.saturating_mul(2), seed)?,
         None => mutants::patches(&listed, most)?,
     };
