@@ -225,7 +225,7 @@ impl World {
                 let lease = (!case.one_in(3)).then(|| self.draw_id(case));
                 self.commit(case, Entry::Put(case.pick(&["a", "b"]).into(), lease));
             }
-            Step::Tick => self.tick(case.pick(&[10, 200, 600])),
+            Step::Tick => self.tick(case, case.pick(&[10, 200, 600])),
         }
         self.drain(case);
     }
@@ -258,11 +258,18 @@ impl World {
         call
     }
 
-    fn tick(&mut self, millis: u64) {
+    /// An early timeout must have no output, or `poll_timeout` has left out a timer.
+    fn tick(&mut self, case: &Case, millis: u64) {
+        self.drain(case);
         self.now += Duration::from_millis(millis);
         for Member { leases, .. } in &mut self.members {
-            if leases.poll_timeout().is_some_and(|at| at <= self.now) {
+            let timer = leases.poll_timeout();
+            if timer.is_some_and(|at| at <= self.now) {
                 leases.handle_timeout(self.now);
+            } else if case.one_in(2) {
+                leases.handle_timeout(self.now);
+                let output = leases.poll_output();
+                assert!(output.is_none(), "{output:?} was due, but the timer is {timer:?}");
             }
         }
     }
@@ -463,7 +470,7 @@ impl World {
             // With a batch in flight, the first renew arrives before the expiry can be proposed.
             self.call(case, leader, Ask::Revoke(LeaseId::new(11).unwrap()));
         }
-        self.tick(ttl.as_millis() + case.pick(&[0, 200]));
+        self.tick(case, ttl.as_millis() + case.pick(&[0, 200]));
         for _ in 0..4 {
             self.call(case, leader, Ask::Renew(id));
             self.run(case, leader, 1);
@@ -473,7 +480,7 @@ impl World {
 
     fn run(&mut self, case: &Case, leader: usize, ticks: u32) {
         for _ in 0..ticks {
-            self.tick(400);
+            self.tick(case, 400);
             self.settle(case, leader);
             self.check(case);
         }
