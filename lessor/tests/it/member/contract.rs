@@ -42,7 +42,37 @@ pub(crate) fn assert_rejects_violations(adapter: &Adapter, delivered: LogIndex, 
         let early = Role::Leader { term: Term(log.term.0 + 1), barrier };
         check("a barrier before the stored index", MemberInput::Role(early), Some("barrier"));
     }
+    assert_checks_barrier(&adapter.contract, delivered, log.term);
     assert_resigns(adapter.contract.clone(), adapter);
+}
+
+/// A barrier below an older proposal is fatal if that proposal arrives after the role, and otherwise a warning.
+fn assert_checks_barrier(contract: &LogContract, delivered: LogIndex, last_term: Term) {
+    let proposal = |term| {
+        let command = Command::Checkpoint { checkpoints: Vec::new() };
+        Proposal { term, sequence: 1, command }
+    };
+    let entry = |index, term| {
+        MemberInput::Committed(vec![Entry { index, term, proposal: Some(proposal(term)) }])
+    };
+    let older = delivered.next();
+    let term = Term(last_term.0 + 2);
+    for (barrier, is_role_first, expected) in [
+        (older, true, (None, None)),
+        (older, false, (None, None)),
+        (delivered, true, (Some("barrier"), None)),
+        (delivered, false, (None, Some("barrier"))),
+    ] {
+        let mut contract = contract.clone();
+        let role = MemberInput::Role(Role::Leader { term, barrier });
+        let mut inputs = [entry(older, Term(last_term.0 + 1)), role];
+        inputs.rotate_left(is_role_first.into());
+        inputs.iter().for_each(|input| contract.check_input(input).unwrap());
+        contract.handle_proposal(&proposal(term));
+        let error = contract.check_input(&entry(older.next(), term)).err().map(|it| it.rule());
+        let warning = contract.poll_warning().map(|it| it.rule());
+        assert_eq!((error, warning), expected, "the error and the warning after {inputs:?}");
+    }
 }
 
 /// A member that has left the term that it leads resigns after a second, and reports a log that ignores that.
