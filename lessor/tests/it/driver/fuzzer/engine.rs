@@ -126,8 +126,8 @@ pub(super) fn expect_running(world: &World, waiter: impl std::fmt::Display) {
 pub(super) fn check(world: &World) {
     let World { engine, store, log, .. } = world;
     assert!(
-        !store.was_dropped_in_task,
-        "expected the store and its lock check to be dropped off the async thread, but one was not"
+        !store.has_blocked_runtime,
+        "expected the store and its lock check to be dropped in a blocking job, but one was not"
     );
     assert!(
         !engine.is_aborted || log.is_dropped,

@@ -41,6 +41,7 @@ pub(super) enum Action {
     DeliverEvent,
     DeliverLate,
     Elect,
+    Failover,
     DisturbLog,
     Install,
     WantSnapshot,
@@ -95,6 +96,7 @@ pub(super) fn offer(world: &World, clients: usize, offers: &mut Offers<Action>) 
     offers.add(when(has_event, 50), Action::DeliverEvent);
     offers.add(when(follows && !world.network.late.is_empty(), 3), Action::DeliverLate);
     offers.add(when(is_group, if log.is_partitioned { 15 } else { 1 }), Action::Elect);
+    offers.optional(when(is_group && world.has_background_calls, 4), Action::Failover);
     offers.optional(when(is_open && log.leads(), 1), Action::DisturbLog);
     offers.optional(when(follows, 8), Action::Install);
     offers.optional(when(is_open, 4), Action::WantSnapshot);
@@ -179,6 +181,7 @@ pub(super) async fn take(harness: &mut Harness<'_>, action: Action) {
             world().say("the group starts a new term");
             log::elect(&mut world(), harness.case.pick(&[Some(THIS), Some(OTHER), None]));
         }
+        Action::Failover => failover(harness).await,
         Action::DisturbLog => disturb_log(&mut world()),
         Action::Install => {
             let request = requests::draw_change(&mut world());
@@ -232,6 +235,16 @@ pub(super) fn stop(harness: &mut Harness<'_>) {
 fn draw_time(harness: &Harness<'_>) -> Duration {
     let millis = harness.case.pick(&[2, 40, 100, 200, 600, 1_000, 2_000, 4_000]);
     Duration::from_millis(if harness.case.one_in(40) { 32_000 } else { millis })
+}
+
+/// An outage that clients can outlast, and then time for their retries. Separate steps seldom line up like that.
+async fn failover(harness: &Harness<'_>) {
+    let last = harness.case.pick(&[THIS, OTHER]);
+    for leader in [None, Some(last)] {
+        harness.shared.lock().say("the group starts a new term");
+        log::elect(&mut harness.shared.lock(), leader);
+        harness.sleep(Duration::from_millis(harness.case.pick(&[100, 1_000, 3_000]))).await;
+    }
 }
 
 fn disturb_log(world: &mut World) {

@@ -50,7 +50,7 @@ pub(super) struct StoreState {
     pub(super) passed_checks: u64,
     /// How many of the store and its lock check are not dropped yet.
     pub(super) open_resources: usize,
-    pub(super) was_dropped_in_task: bool,
+    pub(super) has_blocked_runtime: bool,
     pub(super) is_in_job: bool,
 }
 
@@ -405,7 +405,9 @@ impl Drop for Resource {
     fn drop(&mut self) {
         let world = &mut *self.shared.lock();
         world.store.open_resources -= 1;
-        let is_in_task = !world.store.is_in_job && this_thread() == self.async_thread;
-        world.store.was_dropped_in_task |= is_in_task && world.engine.has_threads;
+        // The async thread waits for a destructor on a new thread, which only an abort excuses.
+        let is_excused = world.engine.is_aborted && this_thread() != self.async_thread;
+        let blocks_runtime = !world.store.is_in_job && !is_excused;
+        world.store.has_blocked_runtime |= blocks_runtime && world.engine.has_threads;
     }
 }
