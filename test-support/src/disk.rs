@@ -173,7 +173,10 @@ impl StorageBackend for Disk {
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        out.copy_from_slice(self.state().range(offset, out.len())?);
+        // As with a real file, an empty read succeeds at any offset.
+        if !out.is_empty() {
+            out.copy_from_slice(self.state().range(offset, out.len())?);
+        }
         Ok(())
     }
 

@@ -3,10 +3,13 @@
 use std::sync::Barrier;
 use std::{fs, thread};
 
-use redb::ReadableDatabase as _;
-use test_support::disk::{Disk, Fault};
+use proptest::prelude::*;
+use redb::{ReadableDatabase as _, StorageBackend as _};
+use test_support::disk::{Disk, Fault, Power};
 
+use super::overlay::{BLOCK, Overlay};
 use super::*;
+use crate::test_util::proptest_config;
 
 #[test]
 #[expect(clippy::disallowed_methods, reason = "races threads, and demands the same of all orders")]
@@ -63,10 +66,14 @@ fn empty_after(stored: &Stored) -> Transaction {
     }
 }
 
-fn open(disk: &Disk) -> RedbBackend {
+fn store_file(disk: &Disk, path: &Path) -> StoreFile {
     let file = OpenFile { content: Box::new(disk.clone()), is_at: Box::new(|_| Ok(true)) };
+    StoreFile::new(file, path).unwrap()
+}
+
+fn open(disk: &Disk) -> RedbBackend {
     let path = Path::new("leases.redb");
-    let file = StoreFile::new(file, path).unwrap();
+    let file = store_file(disk, path);
     let database = Builder::new().create_with_backend(file.clone()).unwrap();
     if has_no_tables(&database).unwrap() {
         initialize(&database, None).unwrap();
@@ -113,4 +120,41 @@ fn one_phase_commit_is_dropped_after_failed_fsync() {
     let database = open(&disk).database();
     let table = database.begin_read().unwrap().open_table(TABLE).unwrap();
     assert_eq!(table.get(0).unwrap().unwrap().value(), 1);
+}
+
+/// A position at the boundary of a block, or beside it.
+fn position() -> impl Strategy<Value = usize> {
+    (0..4_usize, 0..3_usize).prop_map(|(blocks, bytes)| (blocks * BLOCK + bytes).saturating_sub(1))
+}
+
+proptest! {
+    #![proptest_config(proptest_config())]
+
+    /// No fuzzer makes redb resize a file that it has repaired. A step without a length is a resize.
+    #[test]
+    fn overlay_reads_like_a_copy(
+        len in position(),
+        steps in prop::collection::vec((position(), prop::option::of(position())), 1..8),
+    ) {
+        let original = Vec::from_iter((1..=u8::MAX).cycle().take(len));
+        let disk = Disk::new(original.clone(), &Power::default());
+        let overlay = Overlay::new(store_file(&disk, Path::new("leases.redb")));
+        let mut copy = original.clone();
+        for (byte, (offset, len)) in (1..).zip(steps) {
+            if let Some(len) = len {
+                overlay.write(offset as u64, &vec![byte; len]).unwrap();
+                copy.resize(copy.len().max(offset + len), 0);
+                copy[offset..offset + len].fill(byte);
+            } else {
+                overlay.set_len(offset as u64).unwrap();
+                copy.resize(offset, 0);
+            }
+            prop_assert_eq!(overlay.len().unwrap(), copy.len() as u64);
+            let start = offset.min(copy.len()) / 2;
+            let mut read = vec![u8::MAX; copy.len() - start];
+            overlay.read(start as u64, &mut read).unwrap();
+            prop_assert!(read == copy[start..], "the content differs after step {byte}");
+        }
+        prop_assert!(disk.bytes() == original, "the file has changed");
+    }
 }

@@ -182,8 +182,7 @@ impl StorageBackend for Descriptor {
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        // As with a real file, an empty read succeeds at any offset.
-        if out.is_empty() { Ok(()) } else { self.0.disk.read(offset, out) }
+        self.0.disk.read(offset, out)
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
