@@ -5,6 +5,7 @@ mod bugs;
 mod conformance;
 mod fuzzer;
 mod harness;
+mod manual;
 mod reads;
 mod values;
 mod words;

@@ -31,6 +31,15 @@ proptest! {
         prop_assert_eq!(id.map(i64::from).unwrap_or(0), number);
     }
 
+    #[test]
+    fn election_timeout_sets_min_ttl_and_extension(millis in 1_u64..100_000) {
+        let timeout = Duration::from_millis(millis);
+        let config = Config::default().with_election_timeout(timeout);
+        let min_ttl = (1..).map(Ttl::from_secs).find(|ttl| ttl.as_millis() >= millis + millis / 2);
+        prop_assert_eq!(Some(config.min_ttl), min_ttl);
+        prop_assert_eq!(config.extend, timeout);
+    }
+
     /// Covers both inline and heap-allocated keys.
     #[test]
     fn items_order_and_hash_as_keys(
@@ -170,6 +179,10 @@ fn display_tickets_commands_and_requests() {
         assert_eq!(request.to_string(), words);
     }
     assert_eq!(Ticket(7).to_string(), "7");
+    assert_eq!(RequestId(7).to_string(), "7");
+    assert_eq!(Term(7).to_string(), "7");
+    assert_eq!(LogIndex(7).to_string(), "#7");
+    assert_eq!(lessor::Digest::from_u64(255).to_string(), "00000000000000ff");
 }
 
 #[test]
