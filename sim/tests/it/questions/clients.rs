@@ -7,7 +7,7 @@ use super::{
 };
 use crate::file_campaign::Directory;
 
-/// The expected losses are those of real clusters, in docs/reference/measurements.md.
+/// The expected losses are those of real clusters, by `just consumers sessions`.
 #[test]
 fn etcd_client_loses_what_a_real_one_does() {
     for (fault, losers) in [
