@@ -10,6 +10,8 @@ use serde::de::DeserializeOwned;
 pub trait Disk: Send + 'static {
     /// Locks the file until it is dropped. Fails with `WouldBlock` if it is already locked.
     fn lock(&mut self) -> io::Result<()>;
+    /// Releases the lock, if dropping the file may not.
+    fn unlock(&mut self) {}
     fn read(&mut self) -> io::Result<Vec<u8>>;
     fn truncate(&mut self, length: u64) -> io::Result<()>;
     fn append(&mut self, bytes: &[u8]) -> io::Result<()>;
@@ -19,6 +21,11 @@ pub trait Disk: Send + 'static {
 impl Disk for File {
     fn lock(&mut self) -> io::Result<()> {
         Ok(self.try_lock()?)
+    }
+
+    /// A child process that another thread is starting shares the open file, and so its lock.
+    fn unlock(&mut self) {
+        let _ = File::unlock(self);
     }
 
     fn read(&mut self) -> io::Result<Vec<u8>> {
@@ -46,7 +53,9 @@ pub struct Journal(Box<dyn Disk>);
 impl Journal {
     /// Locks the file and returns its records. A record that a power cut has torn ends the file, and is dropped.
     /// Damage before the last record is an error, and leaves the file as it is.
-    pub fn open<T: DeserializeOwned>(mut disk: impl Disk) -> io::Result<(Self, Vec<T>)> {
+    pub fn open<T: DeserializeOwned>(disk: impl Disk) -> io::Result<(Self, Vec<T>)> {
+        let mut journal = Self(Box::new(disk));
+        let disk = &mut journal.0;
         disk.lock()?;
         let bytes = disk.read()?;
         let mut rest = &*bytes;
@@ -64,7 +73,7 @@ impl Journal {
         disk.truncate(end as u64)?;
         // The last process may have died between a write and its fsync.
         disk.sync()?;
-        Ok((Self(Box::new(disk)), records))
+        Ok((journal, records))
     }
 
     /// Returns once the record is durable.
@@ -74,6 +83,12 @@ impl Journal {
         let header = postcard::to_stdvec(&header).map_err(io::Error::other)?;
         self.0.append(&[header, body].concat())?;
         self.0.sync()
+    }
+}
+
+impl Drop for Journal {
+    fn drop(&mut self) {
+        self.0.unlock();
     }
 }
 

@@ -63,6 +63,19 @@ fn only_the_last_record_may_be_damaged() {
 }
 
 #[test]
+fn inherited_file_does_not_keep_the_lock() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let open = |file: File| Journal::open::<String>(file);
+    let inherited = file.reopen().unwrap();
+    let journal = open(inherited.try_clone().unwrap()).unwrap();
+    for _ in 0..2 {
+        assert!(open(file.reopen().unwrap()).is_err());
+    }
+    drop(journal);
+    open(file.reopen().unwrap()).unwrap();
+}
+
+#[test]
 fn store_keeps_its_contract() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let open = || File::options().read(true).write(true).open(&file).map_err(BackendError::other);
