@@ -415,7 +415,9 @@ impl<C> EpochLessor<C> {
 
     fn install(&mut self, now: Instant, state: State) {
         self.demote(now);
-        self.restored = state.epoch().map(|epoch| Restored { epoch, behind_since: None });
+        // A converted backup has the epoch 0, which any log passes with its second entry.
+        let epoch = state.epoch().filter(|epoch| *epoch > 0);
+        self.restored = epoch.map(|epoch| Restored { epoch, behind_since: None });
         self.state = state;
         self.applied = 0;
         // After an older snapshot the log repeats this process's takeovers, whose epochs it must not resume.

@@ -1,6 +1,6 @@
 //! A new cluster in place of a lost one.
 
-use lessor::epoch::{FormatError, for_new_log};
+use lessor::epoch::{FormatError, Output, for_new_log};
 use lessor::{Error, Instant, Item, LeaseId, Response};
 
 use super::alone::{Alone, SECOND, follower};
@@ -84,6 +84,19 @@ fn each_generation_gets_new_ids() {
         assert!(!seen.contains(&id) && (1 << 52..1 << 53).contains(&id.get()), "{id}");
         seen.push(id);
     }
+}
+
+#[test]
+fn redelivered_first_entry_is_no_restart_of_indexes() {
+    let mut leases = follower(8);
+    leases.restore(Instant::ZERO, Some(&converted(&old_cluster().0))).unwrap();
+    leases.set_leader(Instant::ZERO, true);
+    let Some(Output::Propose(takeover)) = leases.poll_output() else { panic!("no takeover") };
+    for now in [Instant::ZERO, Instant::from_secs(60)] {
+        assert_eq!(leases.apply(now, 0, &takeover), Ok(Vec::new()));
+    }
+    leases.apply(Instant::from_secs(60), 1, &takeover).unwrap();
+    assert!(leases.lessor().is_primary());
 }
 
 #[test]
