@@ -264,6 +264,9 @@ impl Rivals {
         self.old.world.settle();
         self.new.world.settle();
         self.update_stakes();
+        // A cluster has served even if the rival's next message deposes its new leader.
+        self.old.update(case, self.now);
+        self.new.update(case, self.now);
         self.new.receive(self.now, &mut self.old.world, is_linked);
         self.old.receive(self.now, &mut self.new.world, is_linked);
         self.check_stops(case, Age::Old);
