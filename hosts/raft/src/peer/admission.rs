@@ -65,10 +65,14 @@ impl Peer {
         Ok(true)
     }
 
-    pub(super) fn update_standing(&mut self) {
+    /// Runs after each input, because a leader can take writes and be deposed between two ticks.
+    pub(super) fn note_leader(&mut self) {
         if self.node.raft.leader_id != INVALID_ID {
             self.admission.led_at = Some(self.now);
         }
+    }
+
+    pub(super) fn update_standing(&mut self) {
         if self.standing() < Standing::Electing && !self.is_vouched_for() {
             self.stakes.handle_outage();
         }

@@ -677,6 +677,7 @@ impl Peer {
 
     /// Keeps `self.leader` in step with raft-rs.
     fn track_leadership(&mut self) {
+        self.note_leader();
         let term = self.leads().then_some(self.node.raft.term);
         if self.leader.as_ref().map(|leader| leader.term) != term {
             self.leader = term.map(|_| Leader::new(&self.node));

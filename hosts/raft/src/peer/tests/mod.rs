@@ -4,6 +4,7 @@ use lessor::{Command, LeaseId, LogIndex, MemberId};
 
 use self::world::{FOUNDERS, Setup, World};
 use super::Peer;
+use crate::identity::Standing;
 use crate::{GroupError, MemberState};
 
 mod calls;
@@ -125,6 +126,19 @@ fn empty_member_ignores_a_group_on_other_addresses() {
         assert!(stops(group, founders, "other", "m"), "the member lists the group's addresses");
         assert!(stops(group, founders, "m", "tunnel"), "the group lists the member's address");
     }
+}
+
+/// The loser of two rivals stops only if it has served. Otherwise it waits, and takes over when the winner restarts.
+#[test]
+fn leader_for_less_than_a_tick_has_served() {
+    let mut world = World::bootstrap(Setup::SMALL, &FOUNDERS[..1], 1);
+    world.settle();
+    assert!(world.machines[&1].peer.standing() < Standing::Electing);
+    world.with(1, |machine| machine.peer.campaign());
+    world.settle();
+    assert_eq!(world.leader(), Some(1));
+    world.with(1, |machine| machine.peer.resign(0));
+    assert_eq!(world.machines[&1].peer.standing(), Standing::Electing);
 }
 
 #[test]

@@ -73,7 +73,7 @@ struct Cluster {
     world: World,
     /// The members that have stopped because of the rival.
     barred: Vec<u64>,
-    /// When each member first heard the rival, since its start.
+    /// When each member first heard the rival, in its own ticks since its start.
     heard_at: BTreeMap<u64, u64>,
     serves: bool,
     /// Whether the cluster has had a leader since all its members started together.
@@ -253,7 +253,9 @@ impl Rivals {
 
     fn tick(&mut self, case: &Case<fuzzer::Step>) {
         self.now += 1;
+        // The clocks are not in phase, so a message can arrive between an election and the winner's next tick.
         self.old.world.run(1);
+        self.observe(case);
         self.new.world.run(1);
         self.observe(case);
     }
@@ -267,8 +269,8 @@ impl Rivals {
         // A cluster has served even if the rival's next message deposes its new leader.
         self.old.update(case, self.now);
         self.new.update(case, self.now);
-        self.new.receive(self.now, &mut self.old.world, is_linked);
-        self.old.receive(self.now, &mut self.new.world, is_linked);
+        self.new.receive(&mut self.old.world, is_linked);
+        self.old.receive(&mut self.new.world, is_linked);
         self.check_stops(case, Age::Old);
         self.check_stops(case, Age::New);
         self.old.update(case, self.now);
@@ -340,7 +342,7 @@ impl Rivals {
                 "expected {name} member {member} to stop only with {:?}, but it says: {cause}",
                 errors[0]
             );
-            let yielded = self.now - heard_at[member];
+            let yielded = world.machines[member].peer.now - heard_at[member];
             let needed = YIELD_TIMEOUTS * self.timeout;
             assert!(
                 yielded >= needed,
@@ -485,9 +487,11 @@ impl Cluster {
         }
     }
 
-    fn receive(&mut self, now: u64, rival: &mut World, is_linked: bool) {
+    fn receive(&mut self, rival: &mut World, is_linked: bool) {
         for packet in rival.outbound.drain(..).filter(|_| is_linked) {
-            self.heard_at.entry(packet.to).or_insert(now);
+            if let Some(machine) = self.world.machines.get(&packet.to) {
+                self.heard_at.entry(packet.to).or_insert(machine.peer.now);
+            }
             self.world.receive(&packet);
         }
         self.world.settle();
