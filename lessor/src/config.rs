@@ -111,6 +111,12 @@ pub struct Config {
     /// Default `None`: `lessor::open` generates a random one on each start, a driver uses the salt of its store
     /// (`Stored::id_salt`), and a bare member uses zero. `Replica::open` takes the salt as an argument instead.
     pub id_salt: Option<u64>,
+    /// The longest TTL that guards a lock. After a recovery that may have lost writes, the engine waits this long plus
+    /// 2 s before it serves, so that the holders of lost locks have given up. Zero skips the wait.
+    ///
+    /// Default `None`: the longest TTL of up to 300 s among the recovered leases, and at least 60 s.
+    #[cfg_attr(feature = "serde", serde(with = "optional_millis"))]
+    pub lock_ttl: Option<Duration>,
 }
 
 impl Config {
@@ -206,6 +212,13 @@ impl Config {
         self
     }
 
+    /// Sets [`lock_ttl`](Self::lock_ttl).
+    #[must_use]
+    pub fn with_lock_ttl(mut self, lock_ttl: Duration) -> Self {
+        self.lock_ttl = Some(lock_ttl);
+        self
+    }
+
     /// Checks the settings. A driver does so when it is opened.
     ///
     /// # Errors
@@ -256,26 +269,51 @@ impl Default for Config {
             piece: const { NonZeroU32::new(1_000).unwrap() },
             hash_key: None,
             id_salt: None,
+            lock_ttl: None,
         }
     }
 }
 
 /// Encodes durations as whole milliseconds, rounded up like a [`Ttl`].
 #[cfg(feature = "serde")]
-mod millis {
+pub(crate) mod millis {
     use core::time::Duration;
 
     use serde::{Deserialize, Deserializer, Serializer};
 
-    pub(super) fn serialize<S: Serializer>(span: &Duration, to: S) -> Result<S::Ok, S::Error> {
+    pub(crate) fn serialize<S: Serializer>(span: &Duration, to: S) -> Result<S::Ok, S::Error> {
         let millis = span.as_nanos().div_ceil(1_000_000);
         to.serialize_u64(u64::try_from(millis).unwrap_or(u64::MAX))
     }
 
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Duration, D::Error> {
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Duration, D::Error> {
         Ok(match u64::deserialize(from)? {
             u64::MAX => Duration::MAX,
             millis => Duration::from_millis(millis),
         })
+    }
+}
+
+#[cfg(feature = "serde")]
+mod optional_millis {
+    use core::time::Duration;
+
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    #[derive(Serialize, Deserialize)]
+    #[serde(transparent)]
+    struct Millis(#[serde(with = "super::millis")] Duration);
+
+    pub(super) fn serialize<S: Serializer>(
+        span: &Option<Duration>,
+        to: S,
+    ) -> Result<S::Ok, S::Error> {
+        span.map(Millis).serialize(to)
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(
+        from: D,
+    ) -> Result<Option<Duration>, D::Error> {
+        Ok(Option::deserialize(from)?.map(|Millis(span)| span))
     }
 }

@@ -178,6 +178,8 @@ mod lessor;
 #[cfg(feature = "tokio")]
 mod limits;
 mod member;
+#[cfg(any(feature = "redb", all(feature = "recording", feature = "tokio")))]
+mod private_file;
 #[cfg(feature = "recording")]
 pub mod recording;
 #[cfg(feature = "std")]

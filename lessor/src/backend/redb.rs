@@ -18,7 +18,7 @@ pub use self::host::HostTables;
 use self::open::{discard_half_created, has_no_tables, open_file, reject_newer};
 use self::read::{Meta, begin_read, has_log, read, read_meta};
 use self::system::{System, ready};
-use self::tables::{META, Tables, begin_write, check_meta, initialize, write_meta};
+use self::tables::{META, Tables, begin_write, check_meta, initialize, raise_format, write_meta};
 use self::undeleted::RangeDeleter;
 use super::error::BackendError;
 use super::store::{Backend, Stored, Undeleted};
@@ -33,6 +33,7 @@ mod host;
 mod open;
 mod overlay;
 mod read;
+mod recovery;
 mod system;
 mod tables;
 #[cfg(test)]
@@ -353,6 +354,7 @@ impl RedbBackend {
         let id_salt = id_salt.filter(|_| !self.has_id_salt);
         write_meta(&mut meta, transaction.applied, transaction.digest, id_salt)
             .map_err(|error| failed(error.into()))?;
+        raise_format(&mut meta, &transaction.changes).map_err(|error| failed(error.into()))?;
         drop(meta);
         let mut undeleted_then = undeleted.clone();
         let mut tables = Tables::of(&write);

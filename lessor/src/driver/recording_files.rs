@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use tracing::{error, warn};
 
+use crate::private_file::create_private;
 use crate::recording::Writer;
 
 /// The sequentially numbered files of a recording, in a directory or simulated.
@@ -72,7 +73,7 @@ impl RecordingFiles for Directory {
     }
 
     fn create(&mut self, number: u64) -> io::Result<()> {
-        self.last = Some(File::create_new(self.path_of(number))?);
+        self.last = Some(create_private(&self.path_of(number))?);
         Ok(())
     }
 

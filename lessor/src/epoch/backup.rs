@@ -1,37 +1,46 @@
-//! The conversion of a backup for a new cluster.
+//! The conversion of a backup for a new cluster, and the wait that follows it.
 
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use super::FormatError;
-use super::format::{self, Saved};
-use crate::LeaseId;
-use crate::types::digest::mix;
+use super::state::State;
+use crate::{Config, Instant};
 
 /// Converts the [snapshot](super::EpochLessor::snapshot) in a backup for a new cluster, whose indexes may start again.
 /// Pass the result to [`restore`](super::EpochLessor::restore). Equal backups give equal bytes, so each member may
-/// convert its own copy.
+/// convert its own copy, and a second conversion changes nothing.
 ///
-/// Every lease gets a new ID. Its keys last until it expires, but its client gets
-/// [`LeaseNotFound`](crate::Error::LeaseNotFound), because it may have used the lease for a lock that the backup lacks.
-/// A host that stores lease IDs with its keys must replace them by those of [`lease_of`](crate::Lessor::lease_of).
+/// A client may hold a lock that the backup lacks. So the new cluster's first takeover
+/// [waits](crate::Config::lock_ttl), and every lease is *retired*: it keeps its ID and its keys for one more TTL, but a
+/// renew or an attach gets [`LeaseNotFound`](crate::Error::LeaseNotFound). A grant of its ID replaces it.
 ///
 /// # Errors
 ///
 /// If the bytes are no snapshot that this version knows.
 pub fn for_new_log(backup: &[u8]) -> Result<Vec<u8>, FormatError> {
-    let mut saved: Saved = format::decode(backup)?;
-    let hash = backup.iter().map(|byte| u64::from(*byte)).fold(0, mix);
-    let mut new_ids = BTreeMap::new();
-    for ((id, ..), new_id) in saved.leases.iter_mut().zip(format::first_id(hash)..) {
-        let new_id = LeaseId::new(new_id.cast_signed()).expect("a generated ID is not zero");
-        if new_ids.insert(*id, new_id).is_some() {
-            return Err(FormatError::Corrupt);
-        }
-        *id = new_id;
+    let state = State::from_snapshot(&Config::default(), backup)?.converted();
+    Ok(state.snapshot().expect("a converted state has an epoch"))
+}
+
+/// The wait before the first takeover of a converted backup.
+#[derive(Debug)]
+pub(super) struct Wait {
+    pub(super) length: Duration,
+    /// When this member first led. The old cluster has stopped by then.
+    since: Option<Instant>,
+}
+
+impl Wait {
+    pub(super) fn new(length: Duration) -> Self {
+        Self { length, since: None }
     }
-    for (_, id) in &mut saved.items {
-        *id = *new_ids.get(id).ok_or(FormatError::Corrupt)?;
+
+    pub(super) fn handle_leading(&mut self, now: Instant) {
+        self.since.get_or_insert(now);
     }
-    Ok(format::encode(&Saved { epoch: 0, number: 0, ..saved }))
+
+    pub(super) fn end(&self) -> Instant {
+        self.since.map_or(Instant::MAX, |since| since.saturating_add(self.length))
+    }
 }

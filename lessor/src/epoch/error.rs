@@ -2,8 +2,6 @@
 
 use core::fmt;
 
-use super::format::VERSION;
-
 /// Why an entry, a snapshot or stored rows cannot be used.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
@@ -35,7 +33,7 @@ impl fmt::Display for FormatError {
         match self {
             Self::Newer(version) => write!(
                 f,
-                "the lease entry or snapshot has format {version}, but this release reads format {VERSION}; upgrade this member"
+                "the lease entry or snapshot has format {version}, which this release cannot read; upgrade this member"
             ),
             Self::Corrupt => f.write_str(
                 "the lease entry or snapshot is corrupt; check that only members propose such entries, and that the store keeps their bytes. If its peers run, rebuild this member from one",

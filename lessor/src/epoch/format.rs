@@ -8,7 +8,10 @@ use serde::{Deserialize, Serialize};
 use super::FormatError;
 use crate::{Item, LeaseId, Ttl};
 
-pub(super) const VERSION: u8 = 1;
+const VERSION: u8 = 1;
+/// Format 2 of a snapshot or a header may have retired leases, and ends with whether it is a converted backup. Only a
+/// recovered cluster writes it, so the members of any other can upgrade one at a time.
+const RECOVERED: u8 = 2;
 
 /// Generated IDs are far from those that clients choose, and exact as JSON numbers.
 pub(super) const FIRST_ID: u64 = 1 << 52;
@@ -84,13 +87,30 @@ pub(super) fn encode<R: Record>(record: &R) -> Vec<u8> {
     postcard::to_extend(record, [R::KIND, VERSION].into()).expect("a vector grows")
 }
 
+pub(super) fn encode_recovered<R: Record>(record: &R, is_converted: bool) -> Vec<u8> {
+    let start = [R::KIND, RECOVERED].into();
+    postcard::to_extend(&(record, is_converted), start).expect("a vector grows")
+}
+
 pub(super) fn decode<R: Record>(bytes: &[u8]) -> Result<R, FormatError> {
     match bytes.strip_prefix(&[R::KIND]) {
-        Some([VERSION, body @ ..]) => match postcard::take_from_bytes(body) {
-            Ok((record, [])) => Ok(record),
-            _ => Err(FormatError::Corrupt),
-        },
+        Some([VERSION, body @ ..]) => decode_body(body),
         Some([version, ..]) if *version > VERSION => Err(FormatError::Newer(*version)),
+        _ => Err(FormatError::Corrupt),
+    }
+}
+
+/// Decodes a snapshot or a header, and returns also whether it is a converted backup.
+pub(super) fn decode_state<R: Record>(bytes: &[u8]) -> Result<(R, bool), FormatError> {
+    match bytes.strip_prefix(&[R::KIND, RECOVERED]) {
+        Some(body) => decode_body(body),
+        None => Ok((decode(bytes)?, false)),
+    }
+}
+
+fn decode_body<T: DeserializeOwned>(body: &[u8]) -> Result<T, FormatError> {
+    match postcard::take_from_bytes(body) {
+        Ok((record, [])) => Ok(record),
         _ => Err(FormatError::Corrupt),
     }
 }

@@ -16,6 +16,7 @@ use core::mem::take;
 use core::time::Duration;
 
 use self::backoff::Backoff;
+use self::backup::Wait;
 pub use self::backup::for_new_log;
 use self::calls::Call;
 pub use self::changes::Changes;
@@ -78,6 +79,8 @@ pub struct EpochLessor<C> {
     state: State,
     /// `Some` from a restore until the next takeover.
     restored: Option<Restored>,
+    /// `Some` while the state is a converted backup.
+    wait: Option<Wait>,
     /// The changed rows, if the store is durable.
     writes: Option<Vec<Write>>,
     role: Role<C>,
@@ -143,6 +146,7 @@ impl<C> EpochLessor<C> {
             process: random,
             state: State::new(config),
             restored: None,
+            wait: None,
             writes: None,
             role: Role::Follower,
             applied: 0,
@@ -234,6 +238,10 @@ impl<C> EpochLessor<C> {
     ///
     /// [`Error::LeaseNotFound`], at every member alike. The write must then fail.
     pub fn attach(&mut self, key: impl Into<Item>, id: LeaseId) -> Result<(), Error> {
+        // The host's writes need no takeover, so a retired lease could take a lost lock during the wait.
+        if !self.state.lessor.is_current(id) {
+            return Err(Error::LeaseNotFound);
+        }
         self.state
             .lessor
             .apply(Instant::ZERO, Command::Attach { id, items: [key.into()].into() })?;
@@ -268,8 +276,13 @@ impl<C> EpochLessor<C> {
     /// Does what is due. Call it at [`poll_timeout`](Self::poll_timeout), or simply every 100 ms.
     pub fn handle_timeout(&mut self, now: Instant) {
         let now = self.set_clock(now);
+        if let (Role::Leader, Some(wait)) = (&self.role, &mut self.wait) {
+            wait.handle_leading(now);
+        }
+        let timeout = self.settings.election_timeout;
+        let has_waited = self.wait_end() <= now;
         match &mut self.role {
-            Role::Leader if self.takeovers.poll_transmit(now, self.settings.election_timeout) => {
+            Role::Leader if has_waited && self.takeovers.poll_transmit(now, timeout) => {
                 let takeover = Entry::Takeover { process: self.process };
                 self.outputs.push_back(Output::Propose(format::encode(&takeover)));
             }
@@ -285,7 +298,7 @@ impl<C> EpochLessor<C> {
     pub fn poll_timeout(&self) -> Option<Instant> {
         match &self.role {
             Role::Follower => None,
-            Role::Leader => Some(self.takeovers.due()),
+            Role::Leader => Some(self.takeovers.due().max(self.wait_end())),
             Role::Primary(primary) => primary.poll_timeout(&self.state.lessor),
         }
     }
@@ -301,7 +314,7 @@ impl<C> EpochLessor<C> {
     /// It copies every lease. A store that commits each entry uses [`take_changes`](Self::take_changes) for that.
     #[must_use]
     pub fn snapshot(&self) -> Option<Vec<u8>> {
-        self.state.snapshot().as_ref().map(format::encode)
+        self.state.snapshot()
     }
 
     /// Replaces the state by a [`snapshot`](Self::snapshot), at a restart or from the leader. A primary is demoted.
@@ -312,7 +325,7 @@ impl<C> EpochLessor<C> {
     /// If the bytes are no snapshot that this version knows. Nothing has changed, and the member must stop.
     pub fn restore(&mut self, now: Instant, snapshot: Option<&[u8]>) -> Result<(), FormatError> {
         let state = match snapshot {
-            Some(bytes) => State::from_snapshot(&self.config, format::decode(bytes)?)?,
+            Some(bytes) => State::from_snapshot(&self.config, bytes)?,
             None => State::new(&self.config),
         };
         if let Some(writes) = &mut self.writes {
@@ -335,8 +348,7 @@ impl<C> EpochLessor<C> {
         header: Option<&[u8]>,
         rows: &Snapshot,
     ) -> Result<(), FormatError> {
-        let header = header.map(format::decode).transpose()?.unwrap_or_default();
-        let state = State::from_rows(&self.config, &header, rows)?;
+        let state = State::from_rows(&self.config, header, rows)?;
         self.writes = Some(Vec::new());
         self.install(now, state);
         Ok(())
@@ -351,13 +363,24 @@ impl<C> EpochLessor<C> {
     #[must_use]
     pub fn take_changes(&mut self) -> Changes {
         let writes = self.writes.as_mut().expect("a durable store calls `recover` at its start");
-        Changes { header: format::encode(&self.state.header()), writes: take(writes) }
+        Changes { header: self.state.header(), writes: take(writes) }
     }
 
     /// The leases, for lookups and for the digest. They may be stale without a [`read`](Self::read).
     #[must_use]
     pub fn lessor(&self) -> &Lessor {
         &self.state.lessor
+    }
+
+    /// How long a leader [waits](Config::lock_ttl) before its takeover, if the state is a [converted](for_new_log) backup
+    /// that has had none. Calls get [`RequestError::NotPrimary`] meanwhile, so log it.
+    #[must_use]
+    pub fn recovery_wait(&self) -> Option<Duration> {
+        self.wait.as_ref().map(|wait| wait.length)
+    }
+
+    fn wait_end(&self) -> Instant {
+        self.wait.as_ref().map_or(Instant::ZERO, Wait::end)
     }
 
     fn set_clock(&mut self, now: Instant) -> Instant {
@@ -390,6 +413,7 @@ impl<C> EpochLessor<C> {
             return Ok(());
         }
         self.restored = None;
+        self.wait = None;
         if matches!(self.role, Role::Primary(_)) {
             // The hint is probably stale, and a forwarded takeover would depose the real leader.
             self.takeovers = Backoff::starting_at(now + timeout);
@@ -418,6 +442,8 @@ impl<C> EpochLessor<C> {
         // A converted backup has the epoch 0, which any log passes with its second entry.
         let epoch = state.epoch().filter(|epoch| *epoch > 0);
         self.restored = epoch.map(|epoch| Restored { epoch, behind_since: None });
+        let wait = || Wait::new(self.config.recovery_wait(&state.lessor.snapshot().leases));
+        self.wait = state.is_converted().then(wait);
         self.state = state;
         self.applied = 0;
         // After an older snapshot the log repeats this process's takeovers, whose epochs it must not resume.

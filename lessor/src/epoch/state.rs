@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 
 use super::FormatError;
-use super::format::{Batch, FIRST_ID, Header, Saved, Write};
+use super::format::{self, Batch, FIRST_ID, Header, Saved, Write};
 use crate::{
     Checkpoint, Command, Config, Error, Instant, LeaseId, LeaseRecord, Lessor, LogIndex, Response,
     Snapshot,
@@ -20,15 +20,29 @@ pub(super) struct State {
     number: u64,
     /// How many IDs were issued or passed over for grants without one.
     issued: u64,
+    /// Whether this is a converted backup that has had no takeover yet.
+    is_converted: bool,
 }
 
 impl State {
     pub(super) fn new(config: &Config) -> Self {
-        Self { lessor: Lessor::new(config), epoch: None, number: 0, issued: 0 }
+        Self { lessor: Lessor::new(config), epoch: None, number: 0, issued: 0, is_converted: false }
     }
 
     pub(super) fn epoch(&self) -> Option<u64> {
         self.epoch
+    }
+
+    pub(super) fn is_converted(&self) -> bool {
+        self.is_converted
+    }
+
+    /// The state for a new log. Its epoch is 0, which any log passes with its second entry.
+    pub(super) fn converted(mut self) -> Self {
+        let mut rows = self.lessor.snapshot();
+        rows.leases.iter_mut().for_each(|lease| *lease = lease.retired());
+        self.lessor.recover(Instant::ZERO, &rows).expect("a lessor's own rows are consistent");
+        Self { epoch: Some(0), number: 0, is_converted: true, ..self }
     }
 
     /// Applies a takeover. Returns false if the host has delivered that index before.
@@ -37,6 +51,7 @@ impl State {
         if is_new {
             self.epoch = Some(index);
             self.number = 0;
+            self.is_converted = false;
         }
         is_new
     }
@@ -69,36 +84,51 @@ impl State {
         Ok(Some(batch.writes.into_iter().map(|it| self.write(now, LogIndex(index), it)).collect()))
     }
 
-    pub(super) fn snapshot(&self) -> Option<Saved> {
+    pub(super) fn snapshot(&self) -> Option<Vec<u8>> {
         let epoch = self.epoch?;
         let Snapshot { leases, items } = self.lessor.snapshot();
+        let is_recovered = self.is_converted || leases.iter().any(LeaseRecord::is_retired);
         let leases = leases.into_iter().map(|it| (it.id, it.ttl, it.remaining)).collect();
-        Some(Saved { epoch, number: self.number, issued: self.issued, leases, items })
+        let saved = Saved { epoch, number: self.number, issued: self.issued, leases, items };
+        Some(if is_recovered {
+            format::encode_recovered(&saved, self.is_converted)
+        } else {
+            format::encode(&saved)
+        })
     }
 
-    pub(super) fn header(&self) -> Header {
+    pub(super) fn header(&self) -> Vec<u8> {
         let digest = self.lessor.digest().as_u64();
-        Header { epoch: self.epoch, number: self.number, issued: self.issued, digest }
+        let header = Header { epoch: self.epoch, number: self.number, issued: self.issued, digest };
+        if self.is_converted {
+            format::encode_recovered(&header, true)
+        } else {
+            format::encode(&header)
+        }
     }
 
-    pub(super) fn from_snapshot(config: &Config, saved: Saved) -> Result<Self, FormatError> {
+    pub(super) fn from_snapshot(config: &Config, bytes: &[u8]) -> Result<Self, FormatError> {
+        let (saved, is_converted) = format::decode_state(bytes)?;
         let Saved { epoch, number, issued, leases, items } = saved;
         let leases = leases
             .into_iter()
             .map(|(id, ttl, remaining)| LeaseRecord { id, ttl, remaining })
             .collect();
         let lessor = recover(config, &Snapshot { leases, items }).ok_or(FormatError::Corrupt)?;
-        Ok(Self { lessor, epoch: Some(epoch), number, issued })
+        Ok(Self { lessor, epoch: Some(epoch), number, issued, is_converted })
     }
 
     pub(super) fn from_rows(
         config: &Config,
-        header: &Header,
+        header: Option<&[u8]>,
         rows: &Snapshot,
     ) -> Result<Self, FormatError> {
-        let &Header { epoch, number, issued, digest } = header;
+        let (header, is_converted) =
+            header.map(format::decode_state).transpose()?.unwrap_or_default();
+        let Header { epoch, number, issued, digest } = header;
         let lessor = recover(config, rows).filter(|lessor| lessor.digest().as_u64() == digest);
-        Ok(Self { lessor: lessor.ok_or(FormatError::RowsDiffer)?, epoch, number, issued })
+        let lessor = lessor.ok_or(FormatError::RowsDiffer)?;
+        Ok(Self { lessor, epoch, number, issued, is_converted })
     }
 
     fn write(&mut self, now: Instant, index: LogIndex, write: Write) -> Result<Response, Error> {

@@ -26,7 +26,7 @@ impl Lessor {
             let id = row.id;
             digest.add_lease(&row.record());
             assert!(row.ttl <= Ttl::MAX, "lease {id} exceeds the maximum TTL");
-            assert!(row.remaining() <= Some(row.ttl), "lease {id} has a checkpoint above its TTL");
+            assert!(row.ttl_at_promotion() <= row.ttl, "lease {id} has a checkpoint above its TTL");
             for item in row.items() {
                 digest.add_item(item, id);
             }

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use super::Lessor;
 use super::table::row::{Row, WaitingRenew};
 use super::timer_source::Checkpoints;
-use crate::{Checkpoint, Effect, LeaseRecord, Ttl, Write};
+use crate::{Checkpoint, Effect, Ttl, Write};
 
 impl Lessor {
     /// Schedules the lease's next checkpoint: after the retry interval if renews wait for a reset that may be lost,
@@ -76,7 +76,7 @@ impl Lessor {
             Some(left) if left > row.ttl => Some(row.ttl),
             Some(_) | None => remaining,
         };
-        let after = LeaseRecord { remaining: capped, ..before };
+        let after = before.with_checkpoint(capped);
         if before != after {
             row.cold_mut().remaining = after.remaining;
             self.digest.remove_lease(&before);

@@ -17,7 +17,7 @@ use self::timer::due::Due;
 use self::timer::wheel::Wheel;
 use self::timer_source::{Checkpoints, Expiries};
 use crate::{
-    Checkpoint, Digest, Effect, Error, ExpiredBatch, Input, Instant, Item, Lease, LeaseId,
+    Checkpoint, Command, Digest, Effect, Error, ExpiredBatch, Input, Instant, Item, Lease, LeaseId,
     LeaseRecord, RangeDelete, Snapshot, SnapshotError, Ticket, Ttl, Write,
 };
 
@@ -117,6 +117,8 @@ impl Lessor {
     ///   the promised time after the next promotion;
     /// - when the member is demoted (with [`Error::NotPrimary`]).
     ///
+    /// A lease that a recovery has retired gets [`Error::LeaseNotFound`] at once.
+    ///
     /// Each ticket is answered exactly once, unless it is [forgotten](Self::forget_renew). A later deadline
     /// stays as it is.
     pub fn renew(&mut self, now: Instant, ticket: Ticket, id: LeaseId) {
@@ -174,7 +176,9 @@ impl Lessor {
     fn renew_or_wait(&mut self, received: Instant, ticket: Ticket, slot: u32) {
         let row = self.table.row_mut(slot);
         let id = row.id;
-        if row.expiry() <= received && !row.is_kept() {
+        if row.record().is_retired() {
+            self.answer(ticket, Err(Error::LeaseNotFound));
+        } else if row.expiry() <= received && !row.is_kept() {
             row.renewing_mut().waiting.push(WaitingRenew { ticket, is_timely: false });
         } else if row.needs_reset() {
             let first = !row.is_kept();
@@ -358,7 +362,7 @@ impl Lessor {
         let mut table = self.table.emptied(snapshot.leases.len());
         let mut digest = Digest::default();
         for record in &snapshot.leases {
-            if record.ttl > Ttl::MAX || record.remaining.is_some_and(|left| left > record.ttl) {
+            if record.ttl > Ttl::MAX || record.checkpoint() > Some(record.ttl) {
                 return Err(SnapshotError::TtlOutOfRange(record.id));
             }
             let slot = table
@@ -465,6 +469,11 @@ impl Lessor {
         holders
     }
 
+    /// Whether a lease exists, and no recovery has retired it.
+    pub(crate) fn is_current(&self, id: LeaseId) -> bool {
+        self.table.find(id).is_some_and(|slot| !self.table.row(slot).record().is_retired())
+    }
+
     /// Whether a lease has expired and waits for its revoke.
     pub(crate) fn is_expired(&self, id: LeaseId) -> bool {
         self.is_expired_at(self.now, id)
@@ -491,7 +500,7 @@ impl Lessor {
             return Err(Error::TtlTooLarge);
         }
         let expiry = if self.primary { ttl.after(self.now) } else { Instant::MAX };
-        let vacant = self.table.vacancy(id).ok_or(Error::LeaseExists)?;
+        let Some(vacant) = self.table.vacancy(id) else { return self.replace_retired(id, ttl) };
         let record = LeaseRecord { id, ttl, remaining: None };
         self.digest.add_lease(&record);
         // Push before writing to the table: copying the effect stalls until all earlier stores reach the cache.
@@ -505,6 +514,16 @@ impl Lessor {
             }
         }
         Ok(())
+    }
+
+    /// Grants an ID that is in use. The client of a retired lease was told that it is gone, so its ID is free.
+    #[cold]
+    fn replace_retired(&mut self, id: LeaseId, ttl: Ttl) -> Result<(), Error> {
+        if self.is_current(id) {
+            return Err(Error::LeaseExists);
+        }
+        self.apply(self.now, Command::Revoke { id })?;
+        self.apply(self.now, Command::Grant { id, ttl })
     }
 
     /// Removes a lease whose items are deleted already.
@@ -576,8 +595,9 @@ impl Lessor {
     }
 
     fn lease(&self, row: &Row) -> Lease {
+        let stored = row.record();
         Lease {
-            record: row.record(),
+            record: LeaseRecord { remaining: stored.checkpoint(), ..stored },
             expiry: self.primary.then_some(row.expiry()),
             items: row.item_count(),
         }

@@ -24,7 +24,11 @@ impl Member {
             self.stats.see(&effect);
             match effect {
                 Effect::Write(write) => self.changes.push(Change::Write(write)),
-                Effect::RangeDelete(delete) => self.changes.push(Change::RangeDelete(delete)),
+                Effect::RangeDelete(delete) => {
+                    // A grant deletes items too, if it replaces a retired lease.
+                    self.outbox.touch_detached(self.applied().next());
+                    self.changes.push(Change::RangeDelete(delete));
+                }
                 Effect::Host(command) => {
                     self.changes.push(Change::Host(self.applied().next(), command));
                 }

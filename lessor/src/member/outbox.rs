@@ -254,6 +254,11 @@ impl Outbox {
         self.resume_pruning();
     }
 
+    /// Notes that items lose their holder.
+    pub(crate) fn touch_detached(&mut self, at: LogIndex) {
+        self.detached = at;
+    }
+
     /// Notes that these leases gain or lose items.
     pub(crate) fn touch_items(&mut self, leases: &[LeaseId], at: LogIndex) {
         for id in leases {

@@ -64,7 +64,7 @@ pub enum Record<S = Start, I = MemberInput> {
 
 /// The member's state at the start of a file.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Start<V = String, C = Config, M = Member> {
+pub struct Start<V = String, M = Member> {
     /// The crate version that wrote it. Other versions may produce different outputs.
     pub version: V,
     /// Why a file begins.
@@ -73,8 +73,10 @@ pub struct Start<V = String, C = Config, M = Member> {
     pub unix_time: Duration,
     /// The member's clock.
     pub now: Instant,
-    /// The settings that the engine was opened with, its times rounded up to milliseconds.
-    pub config: C,
+    /// The settings that the engine was opened with, its times rounded up to milliseconds. It lacks
+    /// [`Config::lock_ttl`], which a member does not use.
+    #[serde(with = "state::Config")]
+    pub config: Config,
     /// The member, including its pending outputs.
     pub member: M,
 }
@@ -147,7 +149,8 @@ impl Writer {
         member: &Member,
     ) {
         self.last = Last::default();
-        let start = Start { version: VERSION, begin, unix_time, now, config, member };
+        let start =
+            Start { version: VERSION, begin, unix_time, now, config: config.clone(), member };
         self.write(&Record::<_, MemberInput>::Start(start));
         self.write(&member.record_changes());
     }

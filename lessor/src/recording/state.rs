@@ -6,10 +6,12 @@
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
+use core::num::NonZeroU32;
 use core::time::Duration;
 
 use serde::{Deserialize, Serialize, Serializer};
 
+use crate::config::millis;
 use crate::{
     Change, Digest, Effect, Entry, ExpiredBatch, HostCommand, Instant, Item, LeaseId, LogIndex,
     MemberId, Output, Request, Term, Ticket, Ttl,
@@ -301,3 +303,26 @@ macro_rules! convert {
     };
 }
 pub(crate) use convert;
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "crate::Config")]
+pub(crate) struct Config {
+    min_ttl: Ttl,
+    revoke_rate: NonZeroU32,
+    #[serde(with = "millis")]
+    retry_interval: Duration,
+    #[serde(with = "millis")]
+    checkpoint_interval: Duration,
+    #[serde(with = "millis")]
+    extend: Duration,
+    #[serde(with = "millis")]
+    request_timeout: Duration,
+    #[serde(with = "millis")]
+    subscriber_patience: Duration,
+    queue: NonZeroU32,
+    piece: NonZeroU32,
+    hash_key: Option<u128>,
+    id_salt: Option<u64>,
+    #[serde(skip)]
+    lock_ttl: Option<Duration>,
+}

@@ -350,6 +350,9 @@ pub struct LeaseRecord {
     /// The TTL it was granted with.
     pub ttl: Ttl,
     /// The time that was left at the last checkpoint since the last renew, if there was one.
+    ///
+    /// A store must keep this as it is, in 64 bits. In a [`Snapshot`] or a [`Write`](crate::Write), a value above
+    /// [`Ttl::MAX`] marks a lease that a recovery has retired. Lookups never show that mark.
     pub remaining: Option<Ttl>,
 }
 

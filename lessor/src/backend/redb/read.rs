@@ -83,7 +83,7 @@ pub(super) fn read_meta(read: &ReadTransaction, path: &Path) -> Result<Meta, Bac
         Err(error) => Err(redb_error(path, "read", error)),
     };
     match number("format")? {
-        FORMAT => {}
+        1..=FORMAT => {}
         0 => {
             return Err(corrupt(
                 path,
@@ -108,12 +108,12 @@ pub(super) fn lease_record(id: i64, ttl: u64, remaining: u64) -> Result<LeaseRec
     if ttl == 0 || ttl > max {
         return Err(format!("TTL of {ttl} ms is outside 1..={max}"));
     }
-    if remaining != NONE && (remaining == 0 || remaining > ttl) {
+    let stored = (remaining != NONE).then(|| Ttl::from_millis(remaining));
+    let record = LeaseRecord { id, ttl: Ttl::from_millis(ttl), remaining: stored };
+    if remaining == 0 || record.checkpoint() > Some(record.ttl) {
         return Err(format!("remaining TTL of {remaining} ms is outside 1..={ttl}"));
     }
-    let ttl = Ttl::from_millis(ttl);
-    let remaining = (remaining != NONE).then(|| Ttl::from_millis(remaining));
-    Ok(LeaseRecord { id, ttl, remaining })
+    Ok(record)
 }
 
 pub(super) fn begin_read(

@@ -11,6 +11,7 @@ use redb::backends::FileBackend;
 
 use super::files::{Files, OpenFile, temporary_path};
 use crate::knobs::CACHE_BYTES;
+use crate::private_file::create_private;
 
 /// The real file system. Its calls block, so its futures are always ready.
 pub(super) struct System {
@@ -61,7 +62,7 @@ impl Files for System {
     }
 
     async fn create(&self, path: &Path) -> io::Result<OpenFile> {
-        open_file(OpenOptions::new().read(true).write(true).create_new(true).open(path)?)
+        open_file(create_private(path)?)
     }
 
     async fn exists(&self, path: &Path) -> bool {

@@ -9,9 +9,9 @@ use super::error::{redb_error, replaced};
 use crate::backend::error::BackendError;
 use crate::{Change, Digest, LeaseRecord, LogIndex, Ttl, Write};
 
-/// The newest format that is read, and the one that is written.
-pub(super) const FORMAT: u64 = 1;
-/// Keys: `format`, `applied`, `digest` and optionally `id_salt`. Every future format must keep
+/// The newest format. It adds retired leases, and a store stays in format 1 until it gets one.
+pub(super) const FORMAT: u64 = 2;
+/// Keys: `format`, `applied`, `digest`, and optionally `id_salt` and `recovered_at`. Every future format must keep
 /// `format` here.
 pub(super) const META: TableDefinition<&str, u64> = TableDefinition::new("lessor.meta");
 /// Maps a lease ID to its TTL and the time that remained at the last checkpoint, both in milliseconds.
@@ -117,7 +117,7 @@ pub(super) fn initialize(database: &Database, id_salt: Option<u64>) -> Result<()
     write.open_table(LEASES)?;
     write.open_table(ITEMS)?;
     let mut meta = write.open_table(META)?;
-    meta.insert("format", FORMAT)?;
+    meta.insert("format", 1)?;
     write_meta(&mut meta, LogIndex::default(), Digest::default(), id_salt)?;
     drop(meta);
     write.commit()?;
@@ -166,6 +166,17 @@ pub(super) fn write_meta(
     meta.insert("digest", digest.as_u64())?;
     if let Some(id_salt) = id_salt {
         meta.insert("id_salt", id_salt)?;
+    }
+    Ok(())
+}
+
+pub(super) fn raise_format(
+    meta: &mut MetaTable<'_>,
+    changes: &[Change],
+) -> Result<(), redb::StorageError> {
+    let retires = |it: &Change| matches!(it, Change::Write(Write::PutLease(it)) if it.is_retired());
+    if changes.iter().any(retires) {
+        meta.insert("format", FORMAT)?;
     }
     Ok(())
 }

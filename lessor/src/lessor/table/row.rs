@@ -21,7 +21,7 @@ pub(crate) struct Row {
 /// Fields that most leases do not need.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Cold {
-    /// The remaining time at the last checkpoint since the last renew.
+    /// See [`LeaseRecord::remaining`].
     pub(crate) remaining: Option<Ttl>,
     pub(super) items: Items,
     renewing: Option<Box<Renewing>>,
@@ -59,10 +59,11 @@ impl Row {
 
     /// The checkpointed remainder, or else the full TTL.
     pub(crate) fn ttl_at_promotion(&self) -> Ttl {
-        self.remaining().unwrap_or(self.ttl)
+        self.record().checkpoint().unwrap_or(self.ttl)
     }
 
-    /// Whether a checkpoint is applied or in flight, so that a renew must reset it first.
+    /// Whether a checkpoint is applied or in flight, so that a renew must reset it first. The mark of a retired lease
+    /// counts as one, which keeps that lease off the fast path at no cost.
     pub(crate) fn needs_reset(&self) -> bool {
         self.cold.as_deref().is_some_and(|cold| {
             cold.remaining.is_some()

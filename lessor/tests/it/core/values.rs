@@ -226,8 +226,10 @@ fn config_round_trips_in_milliseconds() {
         .with_retry_interval(Duration::from_micros(1_001))
         .with_extend(Duration::ZERO)
         .with_checkpoint_interval(Duration::MAX)
+        .with_lock_ttl(Duration::from_secs(30))
         .with_hash_key(u128::MAX);
     let text = serde_json::to_string(&config).unwrap();
+    assert!(text.contains(r#""lock_ttl":30000"#), "{text}");
     let back: Config = serde_json::from_str(&text).unwrap();
     assert_eq!(back, config.with_retry_interval(Duration::from_millis(2)));
 }

@@ -100,6 +100,25 @@ async fn replay_from_files() {
     }
 }
 
+#[cfg(unix)]
+#[tokio::test]
+async fn new_files_are_private() {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    let directory = tempfile::tempdir().unwrap();
+    let mode = |path: &Path| path.metadata().unwrap().permissions().mode() & 0o777;
+    let (leases, engine) = open(FlightRecorder::create(directory.path()).unwrap()).await;
+    stop(leases, engine).await;
+    assert_eq!(mode(&FlightRecorder::files(directory.path()).unwrap()[0]), 0o600);
+
+    let store = directory.path().join("store");
+    for expected in [0o600, 0o640] {
+        lessor::open(&store, Config::default()).await.unwrap().stop().await.unwrap();
+        assert_eq!(mode(&store), expected);
+        fs::set_permissions(&store, fs::Permissions::from_mode(0o640)).unwrap();
+    }
+}
+
 #[tokio::test]
 async fn files_are_bounded_and_self_contained() {
     let directory = tempfile::tempdir().unwrap();

@@ -14,6 +14,7 @@ mod ids;
 mod lock_check;
 mod log_suite;
 mod metrics;
+mod recovery;
 mod refusals;
 mod requests;
 mod runtimes;

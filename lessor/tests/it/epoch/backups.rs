@@ -1,7 +1,9 @@
 //! A new cluster in place of a lost one.
 
-use lessor::epoch::{FormatError, Output, for_new_log};
-use lessor::{Error, Instant, Item, LeaseId, Response};
+use std::time::Duration;
+
+use lessor::epoch::{EpochLessor, FormatError, Output, for_new_log};
+use lessor::{Config, Error, Instant, Item, LeaseId};
 
 use super::alone::{Alone, SECOND, follower};
 
@@ -15,10 +17,18 @@ fn old_cluster() -> (Alone, [LeaseId; 2]) {
     (alone, ids)
 }
 
-fn new_cluster(snapshot: &[u8], last_index: u64) -> Alone {
-    let mut leases = follower(8);
+fn restored(config: &Config, snapshot: &[u8]) -> EpochLessor<usize> {
+    let mut leases = EpochLessor::new(config, SECOND, 8);
     leases.restore(Instant::ZERO, Some(snapshot)).unwrap();
-    Alone::lead(leases, last_index)
+    leases
+}
+
+fn without_wait() -> Config {
+    Config::default().with_lock_ttl(Duration::ZERO)
+}
+
+fn new_cluster(snapshot: &[u8], last_index: u64) -> Alone {
+    Alone::lead(restored(&without_wait(), snapshot), last_index)
 }
 
 fn converted(alone: &Alone) -> Vec<u8> {
@@ -75,21 +85,69 @@ fn members_that_convert_their_own_copies_agree() {
 }
 
 #[test]
-fn each_generation_gets_new_ids() {
-    let mut cluster = old_cluster().0;
-    let mut seen = vec![holder(&cluster, "chosen").unwrap()];
-    for _ in 0..4 {
-        cluster = new_cluster(&converted(&cluster), 0);
-        let id = holder(&cluster, "chosen").unwrap();
-        assert!(!seen.contains(&id) && (1 << 52..1 << 53).contains(&id.get()), "{id}");
-        seen.push(id);
+fn first_takeover_waits_for_the_longest_session() {
+    let short = Config::default().with_lock_ttl(5 * SECOND);
+    for (config, ttls, wait) in [
+        (Config::default(), &[][..], 62),
+        (Config::default(), &[10, 86_400], 62),
+        (Config::default(), &[90, 300, 301], 302),
+        (short, &[90], 7),
+    ] {
+        let mut old = Alone::new();
+        ttls.iter().for_each(|ttl| _ = old.grant(None, *ttl * SECOND));
+        let mut new = Alone::lead(restored(&config, &converted(&old)), 0);
+        assert_eq!(new.leases.recovery_wait(), Some(wait * SECOND));
+        new.pass(wait * SECOND - Duration::from_millis(1));
+        assert!(new.proposed.is_empty(), "{ttls:?}");
+        new.pass(Duration::from_millis(1));
+        assert!(new.leases.lessor().is_primary(), "{ttls:?}");
+        // A restart or a failover of the new cluster does not wait.
+        assert_eq!(restored(&config, &new.leases.snapshot().unwrap()).recovery_wait(), None);
     }
 }
 
 #[test]
+fn wait_counts_from_the_first_leadership() {
+    let mut leases = restored(&Config::default(), &converted(&old_cluster().0));
+    for (secs, leads) in [(100, true), (110, false), (120, true)] {
+        leases.set_leader(Instant::from_secs(secs), leads);
+    }
+    assert_eq!(leases.poll_timeout(), Some(Instant::from_secs(162)));
+}
+
+/// The backup has a checkpoint, but not the renew after it.
+#[test]
+fn long_lease_lasts_one_whole_ttl_across_failovers() {
+    let mut old = Alone::new();
+    let id = old.grant(None, 900 * SECOND);
+    old.pass(601 * SECOND);
+    let mut new = new_cluster(&converted(&old), 0);
+    new.pass(601 * SECOND);
+    let mut successor = new_cluster(&new.leases.snapshot().unwrap(), new.last_index);
+    let renew = successor.renew(id);
+    successor.pass(299 * SECOND);
+    assert_eq!(successor.replies[renew], Some(Err(Error::LeaseNotFound.into())));
+    assert!(successor.has(id));
+    successor.pass(4 * SECOND);
+    assert!(!successor.has(id));
+}
+
+#[test]
+fn chosen_id_is_granted_again() {
+    let (old, [_, chosen]) = old_cluster();
+    let mut new = new_cluster(&converted(&old), 0);
+    assert_eq!(holder(&new, "chosen"), Some(chosen));
+    assert_eq!(new.leases.attach("lock", chosen), Err(Error::LeaseNotFound));
+    new.grant(Some(chosen), 5 * SECOND);
+    assert_eq!((holder(&new, "chosen"), new.leases.attach("lock", chosen)), (None, Ok(())));
+    let renew = new.renew(chosen);
+    new.settle();
+    assert!(new.succeeded(renew));
+}
+
+#[test]
 fn redelivered_first_entry_is_no_restart_of_indexes() {
-    let mut leases = follower(8);
-    leases.restore(Instant::ZERO, Some(&converted(&old_cluster().0))).unwrap();
+    let mut leases = restored(&without_wait(), &converted(&old_cluster().0));
     leases.set_leader(Instant::ZERO, true);
     let Some(Output::Propose(takeover)) = leases.poll_output() else { panic!("no takeover") };
     for now in [Instant::ZERO, Instant::from_secs(60)] {
@@ -116,32 +174,6 @@ fn corrupt_backup_is_not_converted() {
     let key_without_lease = with_id(40, 42);
     for bytes in [&repeated_lease, &key_without_lease, &backup[..backup.len() - 1]] {
         assert_eq!(for_new_log(bytes), Err(FormatError::Corrupt));
-    }
-}
-
-/// A cluster that starts empty, or from a survivor that has missed a lock, cannot tell the holder before its next renew.
-#[test]
-fn lost_lock_has_one_holder_only_after_the_wait() {
-    let (mut old, [id, _]) = old_cluster();
-    let survivor = converted(&old);
-    old.leases.attach("lock", id).unwrap();
-    let renew = old.renew(id);
-    old.settle();
-    let Some(Ok(Response::Renewed { ttl })) = old.replies[renew] else { panic!("no renew") };
-    for (wait, is_still_held) in [(SECOND, true), (60 * SECOND, false)] {
-        for snapshot in [None, Some(&survivor[..])] {
-            let mut leases = follower(8);
-            leases.restore(old.now + wait, snapshot).unwrap();
-            let mut new = Alone::lead(leases, 0);
-            new.pass(wait);
-            let rival = new.grant(None, 60 * SECOND);
-            assert_eq!(holder(&new, "lock"), None);
-            new.leases.attach("lock", rival).unwrap();
-            assert_eq!(new.now < old.now + ttl.as_duration(), is_still_held);
-            let renew = new.renew(id);
-            new.settle();
-            assert_eq!(new.replies[renew], Some(Err(Error::LeaseNotFound.into())));
-        }
     }
 }
 

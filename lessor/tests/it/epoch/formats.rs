@@ -1,6 +1,6 @@
 //! The bytes of entries, snapshots and headers.
 
-use lessor::epoch::{FormatError, describe};
+use lessor::epoch::{FormatError, describe, for_new_log};
 use lessor::{Instant, LeaseId, Ttl};
 
 use super::alone::{Alone, SECOND, follower};
@@ -59,11 +59,43 @@ fn header_1_is_written_and_read() {
     rows.load(&mut restarted).unwrap();
     assert_eq!(restarted.snapshot(), Some(snapshot.clone()));
     for (header, error) in
-        [(vec![b'H', 2], FormatError::Newer(2)), (snapshot, FormatError::Corrupt)]
+        [(vec![b'H', 3], FormatError::Newer(3)), (snapshot, FormatError::Corrupt)]
     {
         rows.header = Some(header);
         assert_eq!(rows.load(&mut restarted), Err(error));
     }
+}
+
+/// The fixture is the conversion of the snapshot of format 1, and its header.
+#[test]
+fn format_2_is_written_and_read() {
+    let (snapshot, header): (Vec<u8>, Vec<u8>) =
+        serde_json::from_str(include_str!("../../fixtures/epoch-2.json")).unwrap();
+    let converted = for_new_log(&sample().1).unwrap();
+    let mut rows = Rows::default();
+    let mut leases = follower(7);
+    rows.load(&mut leases).unwrap();
+    leases.restore(Instant::ZERO, Some(&converted)).unwrap();
+    rows.save(&mut leases);
+    assert_eq!((&converted, &rows.header), (&snapshot, &Some(header)));
+    let mut restarted = follower(8);
+    rows.load(&mut restarted).unwrap();
+    assert_eq!(restarted.recovery_wait(), Some(62 * SECOND));
+    assert_eq!(restarted.snapshot(), Some(snapshot));
+}
+
+/// The fixture is what `for_new_log` of 0.1.10 makes of the snapshot of format 1. Its leases have new IDs.
+#[test]
+fn conversion_of_0_1_10_is_read() {
+    let converted: Vec<u8> =
+        serde_json::from_str(include_str!("../../fixtures/epoch-converted-1.json")).unwrap();
+    let mut leases = follower(7);
+    leases.restore(Instant::ZERO, Some(&converted)).unwrap();
+    assert_eq!(leases.snapshot(), Some(converted));
+    let mut new = Alone::lead(leases, 0);
+    let renew = new.renew(new.leases.lessor().lease_of(&"key".into()).unwrap());
+    new.settle();
+    assert!(new.succeeded(renew));
 }
 
 #[test]
@@ -117,7 +149,7 @@ fn bad_bytes_are_refused_and_change_nothing() {
             result
         };
         assert_eq!(load(good), Ok(()));
-        assert_eq!(load(&[good[0], 2]), Err(FormatError::Newer(2)));
+        assert_eq!(load(&[good[0], 3]), Err(FormatError::Newer(3)));
         assert_eq!(load(&[&good[..], &[0]].concat()), Err(FormatError::Corrupt));
         assert_eq!(
             load(if *good == snapshot { &log[0] } else { &snapshot }),

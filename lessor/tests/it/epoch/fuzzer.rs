@@ -27,6 +27,7 @@ const FUZZER: Fuzzer = Fuzzer {
         "recovered rows",
         "backup",
         "converted backup",
+        "retired lease is replaced",
         "restore in a running process",
         "unconverted backup",
         "extended",
@@ -35,6 +36,7 @@ const FUZZER: Fuzzer = Fuzzer {
     ],
 };
 const MEMBERS: usize = 2;
+const LONGEST_TTL: Duration = Duration::from_secs(5);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[test]
@@ -122,12 +124,13 @@ impl Recovery {
 impl World {
     fn new(case: &Case) -> Self {
         knobs::set([(EPOCH_BATCH.name.into(), case.pick(&[1, 2, EPOCH_BATCH.default]))].into());
-        let config = Config::default()
+        let mut config = Config::default()
             .with_min_ttl(MIN_TTL)
             .with_extend(Duration::from_millis(case.pick(&[0, 0, 700])))
             .with_retry_interval(Duration::from_millis(case.pick(&[100, 1_000])))
             .with_checkpoint_interval(Duration::from_millis(case.pick(&[300, 1_000_000])))
             .with_request_timeout(REQUEST_TIMEOUT);
+        config.lock_ttl = case.pick(&[None, Some(LONGEST_TTL)]);
         let member = |_| Member::start(case, &config, case.one_in(2).then(Disk::default));
         Self {
             now: Instant::ZERO,
@@ -225,7 +228,10 @@ impl World {
                 let lease = (!case.one_in(3)).then(|| self.draw_id(case));
                 self.commit(case, Entry::Put(case.pick(&["a", "b"]).into(), lease));
             }
-            Step::Tick => self.tick(case, case.pick(&[10, 200, 600])),
+            Step::Tick => {
+                let wait = millis(self.witness.leases.recovery_wait());
+                self.tick(case, case.pick(&[10, 200, 600]) + case.pick(&[0, wait / 2, wait]));
+            }
         }
         self.drain(case);
     }
@@ -287,7 +293,15 @@ impl World {
     fn commit(&mut self, case: &Case, entry: Entry) {
         let entry = (self.next_index, entry);
         self.next_index += 1;
+        let before = self.history.leases();
+        let keys = self.witness.keys.clone();
         self.witness.apply(case, self.now, &entry).unwrap();
+        let is_retired = |id| self.history.is_retired(before, id);
+        if let (_, Entry::Put(_, Some(id))) = entry {
+            assert!(!is_retired(id) || keys == self.witness.keys, "a retired lease takes a key");
+        }
+        let is_replaced = |(id, ttl)| is_retired(id) && before[&id] != ttl;
+        case.reach("retired lease is replaced", self.witness.ttls().into_iter().any(is_replaced));
         let snapshot = self.witness.leases.lessor().snapshot();
         case.say(|| format!("  entry {} leaves {:?}", self.log.len(), snapshot.leases));
         case.reach("checkpoint", snapshot.leases.iter().any(|it| it.remaining.is_some()));
@@ -360,20 +374,22 @@ impl World {
         case.reach("backup", !self.history.leases().is_empty());
     }
 
-    /// The conversion changes the IDs of the leases, and nothing else about them or their keys.
+    /// The conversion drops the checkpoints, and keeps all else that a lookup shows. A second one changes nothing.
     fn convert_backup(&mut self, case: &Case) {
         let backup = &mut self.snapshots[self.restored];
+        let Some(bytes) = &mut backup.0 else { return };
+        *bytes = for_new_log(bytes).unwrap();
+        assert_eq!(for_new_log(bytes).as_ref(), Ok(&*bytes), "the second conversion");
         let witness = &mut self.witness;
         witness.install(self.now, self.restored, backup);
-        let before = witness.leases_without_ids();
-        backup.0 = backup.0.as_deref().map(|bytes| for_new_log(bytes).unwrap());
-        witness.install(self.now, self.restored, backup);
-        assert_eq!(witness.leases_without_ids(), before, "the converted leases");
-        for (key, id) in &mut backup.1 {
-            *id = witness.leases.lessor().lease_of(key).unwrap();
-            case.reach("converted backup", true);
+        let lessor = witness.leases.lessor();
+        assert_eq!(&witness.ttls(), self.history.leases(), "the converted leases");
+        assert_eq!(Keys::from_iter(lessor.snapshot().items), backup.1, "the converted keys");
+        for lease in lessor.leases(LeaseOrder::Id, None, usize::MAX) {
+            assert_eq!(lease.record.remaining, None, "a converted lease has a checkpoint");
         }
-        self.history.handle_conversion(witness.ttls());
+        case.reach("converted backup", !backup.1.is_empty());
+        self.history.handle_conversion();
     }
 
     fn settle(&mut self, case: &Case, member: usize) {
@@ -413,7 +429,7 @@ impl World {
                     Output::Respond(call, result) => {
                         case.say(|| format!("  call {call} gets {result:?}"));
                         case.reach("renewed", matches!(result, Ok(Response::Renewed { .. })));
-                        self.history.handle_response(call, member.applied, result);
+                        self.history.handle_response(self.now, call, member.applied, result);
                         continue;
                     }
                 };
@@ -437,6 +453,7 @@ impl World {
         let leader = case.index(MEMBERS);
         case.say(|| format!("the faults end, and member {leader} leads"));
         (0..MEMBERS).for_each(|member| self.hint(member, member == leader));
+        self.tick(case, millis(self.members[leader].leases.recovery_wait()));
         self.run(case, leader, if self.recovery.is_correct() { 8 } else { 30 });
         if self.recovery == Recovery::Reported {
             self.restore(case, self.restored, Recovery::Converted);
@@ -485,4 +502,8 @@ impl World {
             self.check(case);
         }
     }
+}
+
+fn millis(wait: Option<Duration>) -> u64 {
+    wait.unwrap_or_default().as_millis().try_into().unwrap()
 }

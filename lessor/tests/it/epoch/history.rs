@@ -38,6 +38,10 @@ pub(super) struct History {
     pub(super) last_issued: i64,
     /// The calls before this one went to a cluster that was wiped or restored.
     first_call: usize,
+    /// The leases of each converted backup that this cluster descends from, by its number of entries.
+    retired: BTreeMap<usize, Leases>,
+    /// Until this time, a client of an earlier cluster may hold a lock that the converted backup lacks.
+    held_until: Instant,
 }
 
 impl History {
@@ -49,6 +53,8 @@ impl History {
             issued: [].into(),
             last_issued: 0,
             first_call: 0,
+            retired: [].into(),
+            held_until: Instant::ZERO,
         }
     }
 
@@ -70,29 +76,44 @@ impl History {
         self.states.push(leases);
     }
 
-    /// A new cluster starts from the state after this many entries. It owes the old one's clients only new IDs.
+    /// A new cluster starts from the state after this many entries. Without a conversion, it owes the old one's clients
+    /// only new IDs.
     pub(super) fn handle_restore(&mut self, entries: usize) {
         self.states.truncate(entries + 1);
+        self.retired.retain(|converted, _| *converted <= entries);
         self.first_call = self.calls.len();
+        self.held_until = Instant::ZERO;
     }
 
-    /// The backup's leases have new IDs, which no client of an earlier cluster may hold.
-    pub(super) fn handle_conversion(&mut self, leases: Leases) {
-        let backup = self.states.pop().unwrap();
-        for id in leases.keys() {
-            assert!(!backup.contains_key(id) && !self.issued.contains(id), "ID {id} is not new");
+    pub(super) fn handle_conversion(&mut self) {
+        self.retired.insert(self.states.len() - 1, self.leases().clone());
+        for call in &self.calls {
+            if let Some(Ok(Response::Granted { ttl, .. } | Response::Renewed { ttl })) = call.result
+            {
+                self.held_until = self.held_until.max(call.sent + ttl.as_duration());
+            }
         }
-        self.states.push(leases);
+    }
+
+    /// Whether this state has the lease from a converted backup.
+    pub(super) fn is_retired(&self, state: &Leases, id: LeaseId) -> bool {
+        state.get(&id).is_some_and(|ttl| self.retired.values().any(|it| it.get(&id) == Some(ttl)))
     }
 
     /// `applied` is the number of entries that the responding member has applied.
     pub(super) fn handle_response(
         &mut self,
+        now: Instant,
         number: usize,
         applied: usize,
         result: Result<Response, RequestError>,
     ) {
-        let call = &mut self.calls[number];
+        let call = &self.calls[number];
+        let held_until = self.held_until;
+        assert!(
+            result.is_err() || now >= held_until,
+            "{call:?} is served at {now}, but a lost lock may be held until {held_until}"
+        );
         let mut during = self.states[call.began..].iter();
         let is_right = match (call.ask, &result) {
             (_, Err(RequestError::NotPrimary { .. } | RequestError::Unknown)) => true,
@@ -104,12 +125,13 @@ impl History {
                 *ttl == asked.max(MIN_TTL) && chosen.is_none_or(|it| it == *id)
             }
             (Ask::Renew(id), Ok(Response::Renewed { ttl })) => {
-                during.any(|it| it.get(&id) == Some(ttl))
+                during.any(|it| it.get(&id) == Some(ttl) && !self.is_retired(it, id))
             }
             (Ask::Renew(id), Err(RequestError::Refused(Error::LeaseNotFound))) => {
                 // An entry that replaces a lease leaves its ID free in between.
                 let before = self.states[call.began].get(&id);
-                before.is_none() || during.any(|it| it.get(&id) != before)
+                before.is_none()
+                    || during.any(|it| it.get(&id) != before || self.is_retired(it, id))
             }
             (Ask::Read, Ok(Response::Done)) => applied >= call.began,
             // One entry can revoke and grant an ID, so only the lease from before the call is sure to be gone.
@@ -120,11 +142,12 @@ impl History {
                 .get(&id)
                 .is_none_or(|ttl| during.any(|it| it.get(&id) != Some(ttl))),
             (Ask::Grant(chosen, _), Err(RequestError::Refused(Error::LeaseExists))) => {
-                chosen.is_some()
+                chosen.is_some_and(|id| during.any(|it| !self.is_retired(it, id)))
             }
             _ => false,
         };
         assert!(is_right && call.result.is_none(), "{call:?} gets {result:?}");
+        let call = &mut self.calls[number];
         call.ended = match result {
             Err(RequestError::Unknown) => usize::MAX,
             Err(_) => 0,

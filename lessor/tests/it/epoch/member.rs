@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use lessor::epoch::{EpochLessor, FormatError};
-use lessor::{Config, Instant, Item, LeaseId, Ttl};
+use lessor::{Config, Instant, Item, LeaseId};
 use test_support::fuzz::Case;
 
 use super::history::Leases;
@@ -88,13 +88,6 @@ impl Member {
 
     pub(super) fn ttls(&self) -> Leases {
         self.leases.lessor().snapshot().leases.iter().map(|it| (it.id, it.ttl)).collect()
-    }
-
-    /// Each lease's checkpoint and keys, by its TTL.
-    pub(super) fn leases_without_ids(&self) -> BTreeMap<Ttl, (Option<Ttl>, Vec<Item>)> {
-        let lessor::Snapshot { leases, items } = self.leases.lessor().snapshot();
-        let keys = |id| items.iter().filter(move |it| it.1 == id).map(|it| it.0.clone());
-        leases.iter().map(|it| (it.ttl, (it.remaining, keys(it.id).collect()))).collect()
     }
 
     pub(super) fn install(&mut self, now: Instant, applied: usize, (leases, keys): &Snapshot) {

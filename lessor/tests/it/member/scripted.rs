@@ -47,6 +47,31 @@ fn time_to_live_and_item_pages() {
     assert_eq!(submit(Request::TimeToLive { id: id(8) }), Response::TimeToLive(None));
 }
 
+/// The grant deletes the retired lease's item, so a response that shows that depends on the grant's commit.
+#[test]
+fn read_awaits_commit_of_replacing_grant() {
+    let retired = Some(Ttl::from_millis(1 << 48));
+    let record = LeaseRecord { id: id(7), ttl: Ttl::from_secs(60), remaining: retired };
+    let snapshot = Snapshot { leases: vec![record], items: vec![("lock".into(), id(7))] };
+    let mut host = Host::new();
+    let state = StateAt { applied: LogIndex(9), snapshot, ..StateAt::default() };
+    host.member.handle_installed(host.now, &state).unwrap();
+    host.member.handle_role(host.now, leader(1, 0));
+    host.take();
+    host.submit(grant(7, 10));
+    let proposal = host.proposals().remove(0);
+    host.commit(vec![entry(10, 1, Some(proposal))]);
+    host.submit(Request::LeaseOf { item: "lock".into() });
+    while let Some(output) = host.member.poll_output() {
+        assert!(!matches!(output, Output::Answer { .. }), "{output:?} precedes the commit");
+        if let Output::Confirm(confirmation) = output {
+            host.confirm_number(confirmation);
+        }
+    }
+    host.member.handle_persisted(host.now, LogIndex(10));
+    assert_eq!(host.answers().pop(), Some((2, Ok(Response::LeaseOf(None)))));
+}
+
 /// A page over very many leases must not block other requests.
 #[test]
 fn page_awaits_index_without_blocking() {

@@ -229,8 +229,8 @@ fn open_foreign_redb_file() {
 #[test]
 fn open_newer_format() {
     let store = Store::filled().0;
-    store.with_redb(|database| insert(database, META, "format", 2));
-    store.refused(|error| matches!(error, BackendError::Newer { found: 2, supported: 1, .. }));
+    store.with_redb(|database| insert(database, META, "format", 3));
+    store.refused(|error| matches!(error, BackendError::Newer { found: 3, supported: 2, .. }));
 }
 
 #[test]

@@ -87,7 +87,8 @@ async fn needs(config: Config, remedy: Remedy, mistake: &str) -> Done {
 }
 
 async fn has_lease(store: &Path, lease: Granted) -> Done {
-    let leases = lessor::open(store, lessor::Config::default()).await?;
+    let config = lessor::Config::default().with_lock_ttl(Duration::ZERO);
+    let leases = lessor::open(store, config).await?;
     ensure(leases.lookup(lease.id).await?.is_some(), "a lease is lost on the way out of a group")?;
     Ok(leases.stop().await?)
 }

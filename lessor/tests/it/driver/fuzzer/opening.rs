@@ -174,7 +174,7 @@ fn damage_rows(world: &mut World, write: &WriteTransaction) -> (&'static str, &'
         0 => {
             let (key, value, what, expected) = world.pick(&[
                 ("format", 0, "format 0", "invalid format"),
-                ("format", 2, "format 2", "use a newer lessor"),
+                ("format", 3, "format 3", "use a newer lessor"),
                 ("digest", 7, "a wrong digest", "key \"digest\""),
             ]);
             write.open_table(META).unwrap().insert(key, value).unwrap();
