@@ -94,8 +94,11 @@ pub async fn check_replacement(
         Config::new(MemberId(id), directory.path().join(id.to_string()), members[..known].to_vec())
     };
     let (leader, group) = lessor_raft::open_with_group(config(1, 3)).await.unwrap();
-    let _others =
-        (lessor_raft::open(config(2, 3)).await.unwrap(), join(config(4, 4)).await.unwrap());
+    let _others = [
+        lessor_raft::open(config(2, 3)).await.unwrap(),
+        lessor_raft::open(config(3, 3)).await.unwrap(),
+        join(config(4, 4)).await.unwrap(),
+    ];
     // On a slow machine the leader may change at any time.
     let members = retry(|| async {
         leader.promote().await.map_err(drop)?;

@@ -1,7 +1,7 @@
 //! Certificate authorities, and the certificates that they issue.
 
 use rcgen::{BasicConstraints, Certificate, CertifiedIssuer, IsCa};
-pub use rcgen::{CertificateParams, DnType, KeyPair};
+pub use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, KeyPair};
 
 /// A root or an intermediate authority.
 pub type Authority = CertifiedIssuer<'static, KeyPair>;

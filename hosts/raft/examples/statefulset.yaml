@@ -1,5 +1,5 @@
 # Derive the member ID from the pod's name: its ordinal plus one. A pod whose volume is lost fails on every start;
-# replace that member under a new ID. Set `Config::requires_all_founders`, so that every pod can notice such a loss.
+# replace that member under a new ID.
 apiVersion: v1
 kind: Service
 metadata: { name: leases }

@@ -40,7 +40,6 @@ async fn serve(member: MemberId, folder: &str, addresses: &[String]) -> Result<(
     let store = Path::new(folder).join(format!("{member}.redb"));
     let members = (1..).map(MemberId).zip(addresses.iter().cloned());
     let mut config = Config::new(member, store, members);
-    config.requires_all_founders = true;
     config.forwards = false; // This shows who leads. By default each member serves.
     let leases = open(config).await?;
     let mut requests = BufReader::new(tokio::io::stdin()).lines();

@@ -31,6 +31,8 @@ pub struct Admin {
     /// The platform that runs the calls; `None` means the current tokio runtime.
     platform: Option<Arc<dyn Platform>>,
     resolver: Arc<Resolver>,
+    /// The peer address of the member in which this client runs, or else empty.
+    own_address: String,
 }
 
 /// Why a call of an [`Admin`] failed.
@@ -46,6 +48,9 @@ pub enum AdminError {
     /// The leadership did not move.
     #[error(transparent)]
     Request(#[from] RequestError),
+    /// The member's peer port does not serve this call, for this reason.
+    #[error("{0}")]
+    Forbidden(String),
     /// The backup could not be taken or written. No file was created.
     #[error("backup failed: {0}")]
     Backup(LogError),
@@ -76,6 +81,7 @@ impl Admin {
             address: address.to_owned(),
             platform: None,
             resolver: Arc::default(),
+            own_address: String::new(),
         }
     }
 
@@ -194,6 +200,13 @@ impl Admin {
         Self { platform: Some(platform), ..self }
     }
 
+    /// Makes the calls on behalf of the member at this peer address. Not a stable API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn in_member(self, own_address: String) -> Self {
+        Self { own_address, ..self }
+    }
+
     /// Runs calls of this client with a timeout that starts once the member's name has been looked up. Not a stable API.
     #[doc(hidden)]
     pub async fn within<T>(
@@ -220,7 +233,7 @@ impl Admin {
     }
 
     async fn backup_chunk(&self, client: &Client, offset: u64) -> Result<Bytes, AdminError> {
-        let Reply::Backup(chunk) = call(client, Call::Backup { offset }).await? else {
+        let Reply::Backup(chunk) = privileged_call(client, Call::Backup { offset }).await? else {
             return Err(unexpected().into());
         };
         let failed = |why| AdminError::Backup(format!("member {}: {why}", self.member).into());
@@ -229,7 +242,7 @@ impl Admin {
     }
 
     async fn change(&self, protocol: u16, change: Call) -> Result<(), AdminError> {
-        let Reply::Changed(result) = call(&self.connect(protocol), change).await? else {
+        let Reply::Changed(result) = privileged_call(&self.connect(protocol), change).await? else {
             return Err(unexpected().into());
         };
         Ok(result.map_err(GroupError::from)?)
@@ -237,7 +250,8 @@ impl Admin {
 
     async fn request(&self, request: Request) -> Result<(), AdminError> {
         let client = self.connect(OLDEST_PROTOCOL);
-        let Reply::Response(result) = call(&client, Call::Request(request)).await? else {
+        let Reply::Response(result) = privileged_call(&client, Call::Request(request)).await?
+        else {
             return Err(unexpected().into());
         };
         Ok(result.map(drop)?)
@@ -251,7 +265,8 @@ impl Admin {
         let platform = self.platform();
         let endpoint = Endpoint::new(platform.clone(), self.security.clone())
             .with_resolver(self.resolver.clone());
-        let hello = Hello::of_admin(protocol, &self.group, self.member);
+        let hello =
+            Hello::of_admin(protocol, &self.group, self.member).at(self.own_address.clone());
         let address = self.address.clone();
         Client::new(&*platform, async move { endpoint.connect(&address, &hello).await })
     }
@@ -264,6 +279,11 @@ async fn call(client: &Client, call: Call) -> io::Result<Reply> {
             io::Error::new(io::ErrorKind::UnexpectedEof, "the connection was lost before the reply")
         }
     })
+}
+
+async fn privileged_call(client: &Client, privileged: Call) -> Result<Reply, AdminError> {
+    let reply = call(client, privileged).await?;
+    if let Reply::Forbidden(why) = reply { Err(AdminError::Forbidden(why)) } else { Ok(reply) }
 }
 
 fn not_running() -> io::Error {

@@ -32,6 +32,8 @@ pub enum Advice {
     Rejoin,
     /// Lift the store's bar.
     Resume,
+    /// Lift the bar of a superseded store.
+    ResumeAfterRehearsal,
     /// Serve a copy of the store apart from both groups.
     ReadCopy,
     /// Restore a backup.
@@ -140,16 +142,13 @@ impl Advice {
             Self::Rejoin => "keep this member's files, and once `lessor-raft status` shows a leader there, add it with \
                 an empty store"
                 .into(),
-            Self::Resume if matches!(reader, Reader::Server(_)) => format!(
-                "run `lessor-raft resume {store}`. Set --initial-cluster-state existing for each member whose files you \
-                have moved, or they may found a second cluster"
-            ),
-            Self::Resume => format!("run `lessor-raft resume {store}`"),
+            Self::Resume => reader.resume("", &store),
+            Self::ResumeAfterRehearsal => reader.resume(" --after-rehearsal", &store),
             Self::ReadCopy => format!("copy its files, give the copy other addresses, and {}", reader.force("", "COPY")),
             Self::Restore => format!("move the files away and run `lessor-raft restore BACKUP {store}`"),
             Self::ForceNewest => format!(
-                "choose the member whose copy was taken last (`lessor-raft status --store` shows the highest term and \
-                index there), {}, and add the others with empty stores",
+                "choose the member at which `lessor-raft status --store` shows the highest term and index, {}, and \
+                add the others with empty stores",
                 reader.force("", "STORE")
             ),
             Self::ForceWithHost => "start a lessor-server alone with --force-new-cluster, on this directory or a copy, \
@@ -172,6 +171,17 @@ impl Reader<'_> {
         let (Self::Any(Some(store)) | Self::Server(store)) = self else { return "STORE".into() };
         let path = std::path::absolute(store).unwrap_or_else(|_| store.to_owned());
         format!("'{}'", path.display().to_string().replace('\'', r"'\''"))
+    }
+
+    fn resume(self, flags: &str, store: &str) -> String {
+        let run = format!("run `lessor-raft resume{flags} {store}`");
+        match self {
+            Self::Server(_) => format!(
+                "{run}. Set --initial-cluster-state existing for each member whose files you have moved, or they may \
+                found a second cluster"
+            ),
+            Self::Any(_) => run,
+        }
     }
 
     fn force(self, flags: &str, store: &str) -> String {

@@ -57,7 +57,15 @@ impl Bar {
             Cause::Superseded => diagnosis
                 .advise(Advice::Rejoin)
                 .advise_after("To read what only this store has,", Advice::ReadCopy)
-                .advise_after("If the recovery was a mistake, stop that group, move its files away, and", Advice::Resume),
+                .advise_after(
+                    "If the recovery was a mistake, a resume would let fencing tokens fall. So stop both groups, move \
+                    that one's files away,",
+                    Advice::ForceNewest,
+                )
+                .advise_after(
+                    "Only if no client has used that group, stop it, move its files away, and",
+                    Advice::ResumeAfterRehearsal,
+                ),
             Cause::StillServing => diagnosis
                 .advise_after("to stay with the old group,", Advice::Replace)
                 .advise_after("That loses any write since the recovery; to read those first,", Advice::ReadCopy)

@@ -40,8 +40,8 @@ pub struct Config {
     /// Whether the member joins an existing group with an empty store, and waits for [`add`](crate::Group::add). By
     /// default it bootstraps the group with the other listed members. This has no effect once the member has a store.
     pub joins: bool,
-    /// Whether the group's first election waits for every founder; set it at all of them. Otherwise a founder that has
-    /// never run and one that has lost its store can be a majority, and serve an empty group. Default: a majority will do.
+    /// Whether the group's first election waits for every founder. Otherwise two founders with empty stores can be a
+    /// majority, and serve a second, empty group. Default true.
     pub requires_all_founders: bool,
     /// The settings of the lease engine.
     pub leases: lessor::Config,
@@ -51,8 +51,11 @@ pub struct Config {
     /// Configures the store once it is open, for example with the [tables](RedbBackend::host_tables) that execute your
     /// own commands. It must be the same at all members. Default: no change.
     pub store: fn(RedbBackend) -> RedbBackend,
-    /// Who may act as a member, the same for all of them. Default: any host that reaches the port.
+    /// Who may act as a member, the same for all of them. Default: no TLS, which is allowed only on loopback.
     pub security: Security,
+    /// Allows an address beyond loopback without TLS: any host that reaches it can act as a member, and download the
+    /// store. Default false.
+    pub allow_insecure: bool,
     /// The largest request, in bytes of keys and payload. See
     /// [`Handle::with_max_request_bytes`](lessor::driver::Handle::with_max_request_bytes). Default 8 MiB.
     pub max_request_bytes: usize,
@@ -75,6 +78,10 @@ pub struct Config {
     /// group and its old one decide which of them stops. Not a stable API.
     #[doc(hidden)]
     pub is_upkeep: Option<fn(&Command) -> bool>,
+    /// If set, the peer port gives an [`Admin`](crate::Admin) only the status and the roster, and this reason for refusing
+    /// the rest. Not a stable API.
+    #[doc(hidden)]
+    pub admin_refusal: Option<&'static str>,
     /// A member ID that was in the list twice.
     twice: Option<MemberId>,
 }
@@ -101,11 +108,12 @@ impl Config {
             tick: Duration::from_millis(100),
             election_ticks: 10,
             joins: false,
-            requires_all_founders: false,
+            requires_all_founders: true,
             leases: lessor::Config::default(),
             forwards: true,
             store: |store| store,
             security: Security::default(),
+            allow_insecure: false,
             max_request_bytes: 8 << 20,
             max_log_bytes: LogLimits::DEFAULT.log,
             cache_bytes: DEFAULT_CACHE_BYTES,
@@ -113,11 +121,12 @@ impl Config {
             wrap_journal: None,
             recovery_tag: 0,
             is_upkeep: None,
+            admin_refusal: None,
             twice,
         }
     }
 
-    /// Validates the list of members, and returns this member's address.
+    /// Validates the list of members and the listener, and returns this member's address.
     pub(crate) fn check(&self) -> Result<String, OpenError> {
         if let Some(member) = self.twice {
             return Err(OpenError::Twice(member));
@@ -130,7 +139,12 @@ impl Config {
                 return Err(OpenError::SameAddress { members, address });
             }
         }
-        self.members.get(&self.member).cloned().ok_or(OpenError::NotAMember(self.member))
+        let address = self.members.get(&self.member).ok_or(OpenError::NotAMember(self.member))?;
+        let listen = self.listen.as_ref().unwrap_or(address);
+        if self.security.is_open_at(listen) && !self.allow_insecure {
+            return Err(OpenError::InsecurePeerPort(listen.clone()));
+        }
+        Ok(address.clone())
     }
 
     /// Returns the store's absolute path, because the program may change its working directory later.

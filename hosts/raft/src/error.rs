@@ -48,6 +48,11 @@ pub enum OpenError {
         #[source]
         error: io::Error,
     },
+    /// The peer port is neither on loopback nor secured.
+    #[error(
+        "any host that reaches {0} could act as a member and download the store; give `Config::security` TLS, or set `Config::allow_insecure`"
+    )]
+    InsecurePeerPort(String),
     /// The listener for clients is neither on loopback nor secured.
     #[error(
         "any host that reaches {0} could revoke every lease; give the listener for clients TLS, or set `allow_insecure`"
@@ -96,7 +101,7 @@ pub enum RaftError {
     },
     /// This member was bootstrapped with a different list of members than the named peer.
     GroupMismatch(MemberId),
-    /// An earlier run barred the store from its group, for this reason. [`resume`](crate::resume) lifts the bar.
+    /// An earlier run barred the store from its group, for this reason. [`resume`](crate::resume) lifts most bars.
     Barred(String),
     /// The store is that of a different member.
     WrongMember {
@@ -337,6 +342,7 @@ impl OpenError {
             Self::NotAMember(_)
             | Self::Twice(_)
             | Self::SameAddress { .. }
+            | Self::InsecurePeerPort(_)
             | Self::InsecureListener(_)
             | Self::SharedAuthority => Remedy::Reconfigure,
             Self::Backend(error) => Remedy::of_backend(error),

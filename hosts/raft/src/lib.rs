@@ -62,7 +62,8 @@ pub use self::group::{Group, GroupError, GroupMember, MemberState, Status};
 pub use self::log::RaftLog;
 pub use self::open::{StoreInfo, open, open_with, open_with_backend, open_with_group};
 pub use self::recovery::{
-    Salvaged, compact, leave_group, leave_group_with_backend, restore, resume, salvage,
+    Salvaged, compact, leave_group, leave_group_with_backend, restore, resume,
+    resume_after_rehearsal, salvage,
 };
 pub use self::remote::client::{ClientConfig, ConnectError, connect, connect_with};
 pub use self::remote::listener::ClientListener;

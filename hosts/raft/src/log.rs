@@ -152,6 +152,20 @@ impl<R: Runtime, T: Transport> RaftLog<R, T> {
         self.saved.is_some()
     }
 
+    /// Puts off the first election of a recovered group. Only valid before the log starts.
+    pub(crate) fn wait_for_holders(&mut self, wait: Duration) {
+        let last = self.saved.as_ref().map(|saved| saved.base.0 + saved.entries.len() as u64);
+        let is_first =
+            self.founding.origin.is_some_and(|it| last.is_none_or(|last| last == it.index));
+        if is_first && !wait.is_zero() {
+            let ticks = wait.as_nanos().div_ceil(self.tick.as_nanos().max(1));
+            self.founding.holder_wait = ticks.try_into().unwrap_or(Tick::MAX);
+            warn!(
+                "this store was recovered and may lack locks, so it serves in {wait:?} at the earliest, when their holders have given up; --lock-ttl or `lock_ttl` sets that time"
+            );
+        }
+    }
+
     fn with_peer(&mut self, call: impl FnOnce(&mut Peer)) {
         if let Some(peer) = &mut self.peer {
             call(peer);

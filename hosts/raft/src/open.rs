@@ -22,8 +22,8 @@ use crate::{Config, Group, OpenError};
 /// The handle is the same type that `lessor::open` returns. The leader serves all requests, including those that
 /// followers [forward](Config::forwards) to it. While there is no leader, requests are refused
 /// ([`RequestError::NotPrimary`](lessor::RequestError::NotPrimary)). At its first start, each member bootstraps the
-/// group with the other listed members, so start them all with the same list. The group serves as long as a quorum is
-/// reachable.
+/// group with the other listed members, so start them all with the same list. Once all have met, the group serves as long
+/// as a quorum is reachable.
 ///
 /// # Errors
 ///
@@ -126,8 +126,12 @@ pub async fn open_on<B: Backend>(
     let mut store = (config.store)(runtime.run_blocking(open_store).await?).synced_by_host();
     let settings = startup.settings.clone();
     let claim = move || (claim_unique_index(&mut store, &settings), store);
-    let (claimed, store) = runtime.run_blocking(claim).await;
+    let (claimed, mut store) = runtime.run_blocking(claim).await;
     let has_unique_index = claimed.map_err(|error| OpenError::Log { path: config.path, error })?;
+    let leases = config.leases.clone();
+    let retire = move || (store.retire_if_recovered(&leases), store);
+    let (wait, store) = runtime.run_blocking(retire).await;
+    let wait = wait?;
     let database = store.database();
     // Custom storage may be encrypted or in memory, so no entry must bypass it.
     let wrap_journal = config.wrap_journal.or(store.has_file().then_some(|storage| storage));
@@ -143,6 +147,7 @@ pub async fn open_on<B: Backend>(
     };
     let (mut log, server) = runtime.run_blocking(open_log).await?;
     log.founding.has_unique_index = has_unique_index;
+    span.in_scope(|| log.wait_for_holders(wait));
     let group = log.group();
     let backups = server.store.clone();
     let leases = platform.draw_keys(config.leases);

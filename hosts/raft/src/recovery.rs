@@ -33,6 +33,9 @@ const MAX_MIN_INDEX: u64 = 1 << 62;
 /// Entries that the lease store lacks are applied first, even uncommitted ones. If the old group got further than this
 /// store, fencing tokens repeat; [`restore`] avoids that.
 ///
+/// Unless the member was the only voter, the store may lack locks. So its first start
+/// [waits](lessor::Config::lock_ttl) for their holders, and its leases last one more TTL but cannot be renewed.
+///
 /// # Errors
 ///
 /// [`OpenError::Backend`] or [`OpenError::Log`]. Then the store is still in its group. If the host's tables have failed
@@ -82,6 +85,8 @@ pub struct Salvaged {
     pub index: LogIndex,
     /// What was wrong with the journal. `None` if no entry of this member is lost.
     pub damage: Option<String>,
+    /// Whether the store may lack acknowledged writes, so that its first start [waits](lessor::Config::lock_ttl).
+    pub may_lack_writes: bool,
 }
 
 impl fmt::Display for Salvaged {
@@ -122,14 +127,25 @@ pub fn restore(
 /// Lets a member start again that has stopped because of another process, and now refuses with [`RaftError::Barred`].
 /// Returns whether it was barred. Its leases and its log stay as they are.
 ///
-/// First stop the copy or the recovered group that it has met. **The store must be the member's newest**: its peers
+/// First stop the copy or the other group that it has met. **The store must be the member's newest**: its peers
 /// will treat it as the newest, and an older copy has forgotten votes and entries.
 ///
 /// # Errors
 ///
-/// The store is missing, corrupt or open elsewhere, or has half [left](leave_group) its group.
+/// The store is missing, corrupt or open elsewhere, or has half [left](leave_group) its group. Or a recovered group has
+/// [superseded](RaftError::Superseded) it: that group's locks and fencing tokens must be outlasted, so [`restore`] the
+/// store instead.
 pub fn resume(path: impl AsRef<Path>) -> Result<bool, OpenError> {
-    Recovery::new(LogIndex(0)).resume(path.as_ref())
+    Recovery::new(LogIndex(0)).resume(path.as_ref(), false)
+}
+
+/// Does the same as [`resume`], also for a superseded member. Use it only if no client has used the recovered group.
+///
+/// # Errors
+///
+/// The other errors of [`resume`].
+pub fn resume_after_rehearsal(path: impl AsRef<Path>) -> Result<bool, OpenError> {
+    Recovery::new(LogIndex(0)).resume(path.as_ref(), true)
 }
 
 /// Returns the free space in a store to the file system. Its leases and its log stay as they are.
@@ -217,8 +233,9 @@ impl Recovery {
     }
 
     /// See [`resume`].
-    pub fn resume(&self, path: &Path) -> Result<bool, OpenError> {
-        disk::lift_bar(&open_existing(&*self.files, path)?.database()).map_err(failed(path))
+    pub fn resume(&self, path: &Path, was_rehearsal: bool) -> Result<bool, OpenError> {
+        let database = open_existing(&*self.files, path)?.database();
+        disk::lift_bar(&database, was_rehearsal).map_err(failed(path))
     }
 
     /// Returns why a store is barred and what to do about it, or `None` if it has no bar.
@@ -278,6 +295,7 @@ impl Recovery {
     /// Applies the log, advances the index and deletes the log. The last step makes all of it durable.
     fn detach(&self, mut store: Leaving<'_>) -> Result<Salvaged, LogError> {
         let parent = last_group(&store.database)?;
+        let mut may_lack_writes = store.is_restored;
         let mut damage = None;
         let mut on_damage = |error| {
             let (RaftError::Journal { file, why }, true) = (&error, self.salvages) else {
@@ -288,6 +306,7 @@ impl Recovery {
         };
         if let Some(saved) = disk::load_with(&store.database, Some(store.journal), &mut on_damage)?
         {
+            may_lack_writes |= !saved.has_every_write();
             let state = StateAt::from(store.leases.load()?);
             let events = peer::unapplied(saved, state.applied)?;
             // This check precedes the first commit, because a store that stays in its group must not have applied
@@ -307,14 +326,14 @@ impl Recovery {
         }
         let stored = store.leases.load()?;
         let kept = stored.applied;
+        // An earlier recovery counts until the store has served.
+        may_lack_writes |= damage.is_some() || RedbBackend::is_recovered(&store.database, kept)?;
         let index = stored.applied.max(self.min_index);
         advance(&mut *store.leases, &stored, index)?;
         let backup = store.is_restored.then(|| hash(&(kept, stored.digest)));
-        disk::delete(
-            &store.database,
-            &Origin { parent, index: index.0, backup, is_advanced: index > kept },
-        )?;
-        Ok(Salvaged { kept, index, damage })
+        let origin = Origin { parent, index: index.0, backup, is_advanced: index > kept };
+        disk::delete(&store.database, &origin, may_lack_writes)?;
+        Ok(Salvaged { kept, index, damage, may_lack_writes })
     }
 }
 
@@ -348,7 +367,10 @@ pub(crate) fn claim_unique_index(
     let rank = settings.founders.iter().filter(|id| **id < settings.member).count() as u64;
     let index = (origin.index + 1).next_multiple_of(founders) + rank;
     advance(store, &stored, LogIndex(index))?;
-    disk::commit(&database, |write| Origin { index, ..origin }.save(write))?;
+    disk::commit(&database, |write| {
+        RedbBackend::mark_recovered(write, LogIndex(index))?;
+        Origin { index, ..origin }.save(write)
+    })?;
     Ok(true)
 }
 

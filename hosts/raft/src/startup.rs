@@ -118,7 +118,14 @@ impl Server {
     pub fn serve(self, handle: Handle) -> Handle {
         let Self { config, platform, forwarder, service, store, group } = self;
         let handle = handle.with_max_request_bytes(config.max_request_bytes);
-        service.get_or_init(|| Service { handle: handle.downgrade(), group, store, platform });
+        let admin_refusal = config.admin_refusal;
+        service.get_or_init(|| Service {
+            handle: handle.downgrade(),
+            group,
+            store,
+            platform,
+            admin_refusal,
+        });
         if config.forwards { handle.forwarding(forwarder) } else { handle }
     }
 }

@@ -34,6 +34,9 @@ pub(super) fn open(mut seat: LogSeat) -> Result<Box<dyn AnyLog>, HostError> {
     let tuning = shared.world().scenario().deployment.clone();
     let mut config = Config::new(member, Mount::STORE, shared.world().configured_members(member));
     config.joins = seat.members().all(|founder| founder != member);
+    config.allow_insecure = true;
+    // A fault may keep a founder down from the start, and the others must then still make progress.
+    config.requires_all_founders = false;
     config.leases = shared.world().config(member).clone();
     config.forwards = shared.world().scenario().forwards;
     config.max_log_bytes = tuning.max_log_bytes;

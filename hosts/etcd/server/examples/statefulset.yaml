@@ -50,7 +50,6 @@ spec:
           args:
             - --data-dir=/var/lib/lessor/data
             - --initial-cluster=lessor-0=https://lessor-0.lessor:2380,lessor-1=https://lessor-1.lessor:2380,lessor-2=https://lessor-2.lessor:2380
-            - --require-all-founders
             - --listen-peer-urls=https://0.0.0.0:2380
             - --listen-client-urls=https://0.0.0.0:2379
             - --advertise-client-urls=https://$(ETCD_NAME).lessor:2379

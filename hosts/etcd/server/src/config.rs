@@ -39,6 +39,8 @@ pub(crate) struct Config {
     pub(crate) pings: Option<(Duration, Duration)>,
     pub(crate) retention: Option<Retention>,
     pub(crate) serves_json: bool,
+    /// The origins of the web pages that may use the JSON gateway; `*` stands for all.
+    pub(crate) allowed_origins: Vec<String>,
     pub(crate) serves_admin: bool,
     pub(crate) forces_new_cluster: bool,
     pub(crate) salvages: bool,
@@ -77,6 +79,7 @@ impl Config {
             pings: None,
             retention: None,
             serves_json: false,
+            allowed_origins: Vec::new(),
             serves_admin: false,
             forces_new_cluster: false,
             salvages: false,
@@ -95,6 +98,7 @@ impl Config {
     pub(crate) fn admin(&self, member: MemberId, address: &str) -> Admin {
         Admin::new(&self.raft.security, &self.raft.group, member, address)
             .with_platform(self.platform.clone())
+            .in_member(self.raft.members.get(&self.raft.member).cloned().unwrap_or_default())
     }
 
     /// Returns the shortest election timeout.

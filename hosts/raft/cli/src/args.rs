@@ -62,11 +62,14 @@ pub(crate) enum Command {
         #[arg(long, value_name = "INDEX")]
         min_index: Option<u64>,
     },
-    /// Lets a member start again that has stopped because of a copy or a recovered group; first stop those, and move
+    /// Lets a member start again that has stopped because of a copy or another group; first stop those, and move
     /// their files away
     Resume {
         /// The member's newest store, never an older copy; no process may have it open
         store: PathBuf,
+        /// Also resumes a member that a recovered group has superseded; only if no client has used that group
+        #[arg(long)]
+        after_rehearsal: bool,
     },
     /// Returns the free space in the store of a stopped member to the file system
     Compact {

@@ -104,8 +104,9 @@ async fn run(command: Command) -> Result<ExitCode, Failure> {
             );
             println!("{WAIT_FOR_HOLDERS}");
         }
-        Command::Resume { store } => {
-            if lessor_raft::resume(&store).map_err(Failure::input)? {
+        Command::Resume { store, after_rehearsal } => {
+            let resumed = Recovery::new(LogIndex(0)).resume(&store, after_rehearsal);
+            if resumed.map_err(Failure::input)? {
                 remove_server_marker(&store)?;
                 println!("{}: resumed; start the member", store.display());
             } else {
@@ -124,7 +125,9 @@ async fn run(command: Command) -> Result<ExitCode, Failure> {
             if salvage {
                 println!("{}: {left}", store.display());
             }
-            println!("{WAIT_FOR_HOLDERS}");
+            if left.may_lack_writes {
+                println!("{WAIT_FOR_HOLDERS}");
+            }
         }
     }
     Ok(ExitCode::SUCCESS)
@@ -152,8 +155,8 @@ fn or_now(min_index: Option<u64>) -> Result<LogIndex, Failure> {
     index.ok_or_else(|| Failure::input("the system clock is wrong; give --min-index"))
 }
 
-const WAIT_FOR_HOLDERS: &str = "before the first start, let no member serve for longer than the longest TTL that guards a lock, \
-    or a lost lock can have two holders (docs/operate/recovery.md#wait-for-lock-holders)";
+const WAIT_FOR_HOLDERS: &str = "the first start waits for the holders of lost locks, by default for over a minute, \
+    and no old lease can be renewed (docs/operate/recovery.md#lock-holders)";
 const SEE_STATUS: &str = "see `lessor-raft status`, then repeat this";
 
 async fn within<T>(

@@ -37,6 +37,7 @@ impl Site {
         let mut config =
             Config::new(MemberId(id), self.directory.path().join(format!("{id}.redb")), members);
         config.joins = id > founders;
+        config.leases.lock_ttl = Some(Duration::ZERO);
         lessor_raft::open(config).await.unwrap()
     }
 
@@ -217,7 +218,7 @@ async fn fencing_tokens_increase_across_restores() {
         let before = leases.claim(lease, ["lock"]).await.unwrap();
         leases.stop().await.unwrap();
         fs::remove_file(path("1.redb")).unwrap();
-        assert!(site.run("restore copy 1.redb", 0).await.contains("before the first start"));
+        assert!(site.run("restore copy 1.redb", 0).await.contains("the first start waits"));
         leases = site.open(1, 1).await;
         grant(&leases).await;
         assert_eq!(leases.lease_of("lock").await, Ok(Some(lease)));
@@ -296,10 +297,13 @@ async fn crashed_store() {
         if line.starts_with("restore") {
             fs::remove_file(path("1.redb")).unwrap();
         }
-        site.run(line, 0).await;
+        // The only voter has every write, but a backup may be old.
+        let may_lack_writes = line.starts_with("restore");
+        assert_eq!(site.run(line, 0).await.contains("waits"), may_lack_writes, "{line}");
         let leases = site.open(1, 1).await;
         grant(&leases).await;
         assert!(leases.lookup(id).await.unwrap().is_some(), "{line}");
+        assert_eq!(leases.renew(id).await.is_err(), may_lack_writes, "{line}");
         leases.stop().await.unwrap();
     }
 }
@@ -408,8 +412,9 @@ async fn add_emptied_voter() {
 #[tokio::test(flavor = "multi_thread")]
 async fn namesake_is_not_administered() {
     let mut site = Site::new(3);
-    let handles = [site.open(2, 3).await, site.open(3, 3).await];
+    let handles = [site.open(2, 3).await, site.open(3, 3).await, site.open(1, 3).await];
     grant(&handles[0]).await;
+    handles[2].stop().await.unwrap();
     let other = Site::new(1);
     let namesake = other.open(1, 1).await;
     grant(&namesake).await;

@@ -125,6 +125,7 @@ impl Peer {
     fn stand_back(&mut self, verdict: Verdict) -> bool {
         let until = self.evidence_deadline();
         self.admission.waits_until = until;
+        self.founding.rival_met_at = self.now;
         if self.leads() {
             self.node.raft.become_follower(self.node.raft.term, INVALID_ID);
             self.track_leadership();

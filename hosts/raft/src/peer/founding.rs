@@ -6,8 +6,8 @@ use lessor::{Command, MemberId};
 use raft::eraftpb::Message;
 use tracing::warn;
 
-use super::Peer;
 use super::bootstrap::INITIAL_BASE;
+use super::{Peer, Tick};
 use crate::lineage::Lineage;
 use crate::storage::origin::Origin;
 use crate::storage::stakes::Stakes;
@@ -30,6 +30,10 @@ pub(crate) struct Founding {
     /// Whether this restored store has an index that no other founder's store has.
     pub(crate) has_unique_index: bool,
     pub(crate) requires_all: bool,
+    /// How long the old group's clients may rely on locks that the recovered store lacks.
+    pub(crate) holder_wait: Tick,
+    /// When this process last stood back for a rival, which may have served until then.
+    pub(super) rival_met_at: Tick,
     /// Granted pre-votes. They are held back from raft-rs until every founder has granted one.
     grants: BTreeMap<u64, Message>,
 }
@@ -56,13 +60,34 @@ impl Peer {
     }
 
     pub(super) fn warn_of_absent_founders(&self) {
-        if self.needs_all_founders() {
-            let absent = self.other_voters().filter(|id| self.contacts.address(*id).is_none());
-            warn!(
-                absent = ?Vec::from_iter(absent),
-                "the first election needs every founder; start all of them. If one exits, its message says why"
-            );
+        let addresses = &self.founding.addresses;
+        let describe = |id| match addresses.get(&MemberId(id)) {
+            Some(address) => format!("{id}={address}"),
+            None => id.to_string(),
+        };
+        let absent = self.other_voters().filter(|id| !self.contacts.is_heard(self.now, *id));
+        let absent = Vec::from_iter(absent.map(describe)).join(" ");
+        if absent.is_empty() || !self.needs_all_founders() {
+            return;
         }
+        let alternative = match self.founding.origin {
+            Some(_) => "",
+            None => {
+                ". To let a majority begin, set --require-all-founders or `requires_all_founders` to false"
+            }
+        };
+        warn!(
+            absent,
+            "the first election needs every founder; start all of them. If one exits, its message says why{alternative}"
+        );
+    }
+
+    /// Whether a recovered member stays out of the first election, until the holders of lost locks have given up. That
+    /// election needs every founder, so the wait counts from the last one's start, when the old group has stopped.
+    pub(super) fn waits_for_holders(&self) -> bool {
+        let Founding { origin, holder_wait, rival_met_at, .. } = self.founding;
+        self.now - rival_met_at < holder_wait
+            && origin.is_some_and(|origin| origin.index == self.node.store().last())
     }
 
     /// A member that founds a group alone may have been recovered by mistake, or have lost its store. So its first

@@ -212,6 +212,8 @@ impl Peer {
         }
         if now.is_multiple_of(10 * timeout) {
             self.disconnect_non_members();
+        }
+        if now % (10 * timeout) == 3 * timeout {
             self.warn_of_absent_founders();
         }
         // A slow save makes a leader append a no-op, which would need the next checkpoint.
@@ -448,7 +450,7 @@ impl Peer {
     /// Passes a message to raft-rs. One that raft-rs refuses, such as a response from a removed member, counts as lost.
     fn step(&mut self, message: Message) -> Result<(), RaftError> {
         use MessageType as Type;
-        if self.is_waiting()
+        if self.avoids_elections()
             && matches!(message.msg_type, Type::MsgRequestPreVote | Type::MsgRequestVote)
         {
             return Ok(());
@@ -689,7 +691,11 @@ impl Peer {
     fn may_campaign(&self) -> bool {
         let is_saved =
             self.persistence.is_idle() && self.node.raft.raft_log.unstable_entries().is_empty();
-        self.node.raft.promotable() && is_saved && !self.is_restoring() && !self.is_waiting()
+        self.node.raft.promotable() && is_saved && !self.is_restoring() && !self.avoids_elections()
+    }
+
+    fn avoids_elections(&self) -> bool {
+        self.is_waiting() || self.waits_for_holders()
     }
 
     /// Whether a snapshot is being restored: from the start of its installation until the restarted log is durable.

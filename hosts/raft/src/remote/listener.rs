@@ -1,7 +1,6 @@
 //! The port on which a member serves clients.
 
 use std::convert::Infallible;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -54,12 +53,8 @@ impl ClientListener {
     /// Checks these settings against the security of the peer port.
     #[doc(hidden)]
     pub fn check(&self, of_members: &Security) -> Result<(), OpenError> {
-        let host =
-            self.address.rsplit_once(':').map_or("", |(host, _)| host.trim_matches(['[', ']']));
-        let is_loopback =
-            host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
         match (&self.security, of_members) {
-            (Security::None, _) if !is_loopback && !self.allow_insecure => {
+            (own, _) if own.is_open_at(&self.address) && !self.allow_insecure => {
                 Err(OpenError::InsecureListener(self.address.clone()))
             }
             #[cfg(feature = "tls")]

@@ -133,7 +133,7 @@ impl ClientServer {
 
     async fn admit(self: Arc<Self>, stream: Stream, engine: Arc<dyn Engine>) -> io::Result<()> {
         self.has_client.notify_one();
-        let mut connection: Connection = self.endpoint.secure_incoming(stream).await?;
+        let (mut connection, _): (Connection, _) = self.endpoint.secure_incoming(stream).await?;
         let hello = connection.reader.read(MAX_HANDSHAKE_BYTES).await?;
         let protocol = protocol::check_hello(&hello, &self.group)
             .map_err(|why| Rejection::new(RejectionKind::Incompatible, why));

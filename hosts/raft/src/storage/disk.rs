@@ -16,10 +16,10 @@
 
 use std::io;
 
-use lessor::MemberId;
 use lessor::backend::RedbBackend;
+use lessor::{LogIndex, MemberId};
 use protobuf::{CodedInputStream, Message};
-use raft::eraftpb::{ConfState, Entry, HardState, Snapshot, SnapshotMetadata};
+use raft::eraftpb::{ConfState, Entry, EntryType, HardState, Snapshot, SnapshotMetadata};
 use redb::{
     Database, Durability, ReadableDatabase, ReadableTable, TableDefinition, TableError,
     WriteTransaction,
@@ -84,6 +84,16 @@ pub(crate) struct Batch {
     /// Drops all entries before appending.
     pub(super) clears: bool,
     pub(super) entries: Vec<Entry>,
+}
+
+impl Saved {
+    /// Whether no other member can have acknowledged a write: this one is the only voter, and has met no rival.
+    pub(crate) fn has_every_write(&self) -> bool {
+        let is_change = |it: &Entry| it.entry_type != EntryType::EntryNormal;
+        self.refused.is_none()
+            && self.voters.members.voters == [self.member.0]
+            && !self.entries.iter().any(|entry| entry.index > self.voters.at && is_change(entry))
+    }
 }
 
 impl Voters {
@@ -186,10 +196,10 @@ fn read_bar(meta: &Meta) -> Result<Option<Bar>, RaftError> {
 }
 
 /// Lifts a bar, and makes the store newer than any copy of it. Returns whether there was one.
-pub(crate) fn lift_bar(database: &Database) -> Result<bool, RaftError> {
+pub(crate) fn lift_bar(database: &Database, was_rehearsal: bool) -> Result<bool, RaftError> {
     let Some(meta) = open_meta(database)? else { return Ok(false) };
     let Some(bar) = read_bar(&meta)? else { return Ok(false) };
-    if bar.cause == Cause::HalfLeft {
+    if bar.cause == Cause::HalfLeft || bar.cause == Cause::Superseded && !was_rehearsal {
         return Err(RaftError::barred(&bar, None));
     }
     let mut stores: Stores = required(&meta, "stores", record)?;
@@ -446,11 +456,18 @@ fn extend(entries: &mut Vec<Entry>, base: u64, run: Vec<Entry>) -> Result<(), Ra
 }
 
 /// Replaces the log of any member by a note of its origin.
-pub(crate) fn delete(database: &Database, origin: &Origin) -> Result<(), RaftError> {
+pub(crate) fn delete(
+    database: &Database,
+    origin: &Origin,
+    may_lack_writes: bool,
+) -> Result<(), RaftError> {
     let lineage = Lineage::after_leaving(database, origin.index)?;
     commit(database, |write| {
         write.delete_table(META)?;
         write.delete_table(ENTRIES)?;
+        if may_lack_writes {
+            RedbBackend::mark_recovered(write, LogIndex(origin.index))?;
+        }
         lineage.save(write)?;
         origin.save(write)
     })

@@ -97,7 +97,7 @@ impl Acceptor {
     async fn serve_accepted(&self, connection: Connection, hello: &Hello, slot: &Slot) {
         if hello.is_rpc {
             slot.set_class(if hello.is_admin() { Class::Admin } else { Class::Forwarding });
-            return server::serve(connection, &self.service, slot).await;
+            return server::serve(connection, &self.service, slot, hello.is_operator()).await;
         }
         slot.set_class(Class::Lane);
         let Connection { mut reader, mut writer } = connection;

@@ -123,7 +123,7 @@ fn reply(reply: &Reply) -> String {
         Reply::Status(None) | Reply::Roster(None) => "starting or stopping".to_owned(),
         Reply::Changed(Err(_)) => "change refused".to_owned(),
         Reply::Backup(Ok(chunk)) => format!("{} bytes of a backup", chunk.len()),
-        Reply::Backup(Err(error)) => error.clone(),
+        Reply::Backup(Err(error)) | Reply::Forbidden(error) => error.clone(),
     }
 }
 

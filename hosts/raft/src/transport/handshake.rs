@@ -1,5 +1,6 @@
 //! Opens a connection: TLS if configured, a [`Hello`], and in reply an empty frame or the reason for a refusal.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
@@ -23,6 +24,7 @@ const OTHER_PROTOCOL: &str = "protocol ";
 const OTHER_GROUP: &str = "this is a member of the group ";
 const OTHER_STORE: &str = "another store ";
 const OTHER_MEMBER: &str = "this is member ";
+const CLIENT_CERTIFICATE: &str = "the certificate is only fit for a client; on the peer port, use one whose extended key usage has serverAuth too";
 /// The receiver's ID in a handshake that is meant for whichever member is at the address.
 pub(super) const ANY_MEMBER: MemberId = MemberId(0);
 
@@ -71,6 +73,16 @@ pub enum Security {
     Tls(crate::Tls),
 }
 
+impl Security {
+    /// Whether a listener at this address admits other hosts without a certificate.
+    pub(crate) fn is_open_at(&self, address: &str) -> bool {
+        let host = address.rsplit_once(':').map_or("", |(host, _)| host.trim_matches(['[', ']']));
+        let is_loopback =
+            host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+        matches!(self, Self::None) && !is_loopback
+    }
+}
+
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Hello {
     /// The oldest protocol that understands what will be sent. The other fields may differ between protocols.
@@ -80,7 +92,7 @@ pub(crate) struct Hello {
     pub(super) from: MemberId,
     /// The receiver's ID. From protocol 6 on an admin client may give [`ANY_MEMBER`], and from 8 on so may gossip.
     pub(super) to: MemberId,
-    /// Where peers reach the sender.
+    /// Where peers reach the sender. An admin client has none, unless it runs in a member.
     pub(super) address: String,
     /// Whether calls follow, instead of Raft messages.
     pub(super) is_rpc: bool,
@@ -115,6 +127,15 @@ impl Hello {
 
     pub(crate) fn of_admin(protocol: u16, group: &str, to: MemberId) -> Self {
         Self { protocol, ..Self::of_member(group, MemberId(0), "").to(to, true) }
+    }
+
+    pub(crate) fn at(self, address: String) -> Self {
+        Self { address, ..self }
+    }
+
+    /// Whether the sender is an admin client outside of any member.
+    pub(super) fn is_operator(&self) -> bool {
+        self.is_admin() && self.address.is_empty()
     }
 
     pub(super) fn is_admin(&self) -> bool {
@@ -254,14 +275,14 @@ impl Endpoint {
         Ok(Connection::new(self.platform.clone(), stream))
     }
 
-    /// The other end of [`dial`](Self::dial).
-    pub(crate) async fn secure_incoming(&self, stream: Stream) -> io::Result<Connection> {
-        let stream = match &self.security {
-            Security::None => stream,
+    /// The other end of [`dial`](Self::dial). It also returns whether the caller may be a peer, and not only a client.
+    pub(crate) async fn secure_incoming(&self, stream: Stream) -> io::Result<(Connection, bool)> {
+        let (stream, may_be_peer) = match &self.security {
+            Security::None => (stream, true),
             #[cfg(feature = "tls")]
             Security::Tls(tls) => tls.accept(stream).await?,
         };
-        Ok(Connection::new(self.platform.clone(), stream))
+        Ok((Connection::new(self.platform.clone(), stream), may_be_peer))
     }
 
     async fn connect_once(&self, address: &Resolved<'_>, hello: &Hello) -> io::Result<Connection> {
@@ -301,8 +322,11 @@ impl Endpoint {
             }
             on_first_byte();
             let secured = self.secure_incoming(Box::new(stream)).await;
-            let mut connection = secured.inspect_err(|error| on_refusal(error.to_string()))?;
-            let hello = own.check(&connection.reader.read(MAX_HANDSHAKE_BYTES).await?);
+            let (mut connection, may_be_peer) =
+                secured.inspect_err(|error| on_refusal(error.to_string()))?;
+            let frame = connection.reader.read(MAX_HANDSHAKE_BYTES).await?;
+            let hello =
+                if may_be_peer { own.check(&frame) } else { Err(CLIENT_CERTIFICATE.into()) };
             let refusal = hello.as_ref().err().inspect(|why| on_refusal((*why).clone()));
             connection.writer.send(refusal.map_or(&[], String::as_bytes)).await?;
             Ok((connection, hello.map_err(io::Error::other)?))

@@ -4,8 +4,9 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::{fmt, io};
 
-use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
-use tokio_rustls::rustls::server::WebPkiClientVerifier;
+use tokio_rustls::rustls::client::verify_server_cert_signed_by_trust_anchor;
+use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use tokio_rustls::rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use tokio_rustls::rustls::version::TLS13;
 use tokio_rustls::rustls::{ClientConfig, CommonState, RootCertStore, ServerConfig};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
@@ -42,7 +43,8 @@ impl Tls {
     /// Reads three PEM files: the certificates of all authorities that the group trusts, the certificate of this
     /// member with the chain to its authority, and its private key.
     ///
-    /// Use an authority that signs only for this group: any holder of one of its certificates can act as a member.
+    /// Use an authority that signs only for this group: any holder of one of its certificates can act as a member,
+    /// unless its extended key usage lacks `serverAuth`.
     ///
     /// # Errors
     ///
@@ -120,12 +122,33 @@ impl Tls {
         Ok(Box::new(stream))
     }
 
-    /// Accepts a connection from a member.
-    pub(crate) async fn accept(&self, stream: Stream) -> io::Result<Stream> {
+    /// Accepts a connection, and returns also whether its certificate may be a member's.
+    pub(crate) async fn accept(&self, stream: Stream) -> io::Result<(Stream, bool)> {
         let acceptor = TlsAcceptor::from(lock(&self.0).server.clone());
         let stream = acceptor.accept(stream).await.map_err(explain_handshake)?;
         self.check_peer(stream.get_ref().1)?;
-        Ok(Box::new(stream))
+        let may_be_peer = self.may_be_peer(stream.get_ref().1);
+        Ok((Box::new(stream), may_be_peer))
+    }
+
+    /// A member is a server too. That tells it from the clients of the same authority, unless a restriction does.
+    fn may_be_peer(&self, connection: &CommonState) -> bool {
+        let Some([certificate, chain @ ..]) = connection.peer_certificates() else { return false };
+        let roots = match &*lock(&self.0) {
+            Loaded { restriction: Some(_), .. } => return true,
+            Loaded { roots, .. } => roots.clone(),
+        };
+        let algorithms = provider().signature_verification_algorithms.all;
+        let verify = |parsed| {
+            verify_server_cert_signed_by_trust_anchor(
+                &parsed,
+                &roots,
+                chain,
+                UnixTime::now(),
+                algorithms,
+            )
+        };
+        ParsedCertificate::try_from(certificate).and_then(verify).is_ok()
     }
 
     fn check_peer(&self, connection: &CommonState) -> io::Result<()> {

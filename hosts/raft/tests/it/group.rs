@@ -54,6 +54,7 @@ impl Group {
         let mut config = Config::new(MemberId(member), self.store(member), self.addresses.clone());
         // Tests look for the member that leads.
         config.forwards = false;
+        config.leases.lock_ttl = Some(Duration::ZERO);
         config
     }
 

@@ -110,7 +110,30 @@ async fn recover_from_majority_loss() {
     group.addresses.retain(|(member, _)| member.0 == leader);
     group.open(leader).await.unwrap();
     for id in [1, 2] {
-        group.submit(Request::Renew { id: lease(id) }).await;
+        let (_, found) = group.submit(Request::Lookup { id: lease(id) }).await;
+        assert!(matches!(found, Response::Lookup(Some(_))), "{found:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn standalone_engine_after_leave() {
+    for (members, may_lack_writes) in [(1, false), (3, true)] {
+        let mut group = Group::bootstrap(members).await;
+        let (leader, _) = group.submit(grant(1)).await;
+        for member in 1..=members {
+            group.kill(member).await;
+        }
+        // An operator may repeat the command.
+        for _ in 0..2 {
+            lessor_raft::leave_group(group.store(leader), |store| store).unwrap();
+        }
+        let lock_ttl = Duration::from_millis(1);
+        let started = tokio::time::Instant::now();
+        let config = lessor::Config::default().with_lock_ttl(lock_ttl);
+        let engine = lessor::open(group.store(leader), config).await.unwrap();
+        assert!(!may_lack_writes || started.elapsed() > Duration::from_secs(2));
+        assert!(engine.lookup(lease(1)).await.unwrap().is_some());
+        assert_eq!(engine.renew(lease(1)).await.is_err(), may_lack_writes);
     }
 }
 

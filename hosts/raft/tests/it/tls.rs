@@ -60,7 +60,30 @@ impl Authority {
 fn secured(group: &Group, member: u64, security: Security) -> Config {
     let mut config = group.config(member);
     config.security = security;
+    // The second member decides whether there is a quorum.
+    config.requires_all_founders = false;
     config
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn peer_port_beyond_loopback_needs_tls() {
+    let authority = Authority::new();
+    let mut group = Group::prepare(1);
+    // This address is reserved for documentation, so a member that passes the check fails to bind it.
+    let config = |security, allow_insecure| {
+        let mut config = secured(&group, 1, security);
+        config.listen = Some("192.0.2.1:7400".to_owned());
+        config.allow_insecure = allow_insecure;
+        config
+    };
+    let refused = lessor_raft::open(config(Security::None, false)).await;
+    assert!(matches!(refused, Err(OpenError::InsecurePeerPort(_))), "{refused:?}");
+    assert!(!group.store(1).exists());
+    for allowed in [config(Security::None, true), config(authority.sign("127.0.0.1"), false)] {
+        let opened = lessor_raft::open(allowed).await;
+        assert!(matches!(opened, Ok(_) | Err(OpenError::Listen { .. })), "{opened:?}");
+    }
+    group.open(1).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

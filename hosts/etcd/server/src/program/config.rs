@@ -83,9 +83,12 @@ fn with_data_dir(
     let mut raft = lessor_raft::Config::new(id, data_dir.path.join(STORE), addresses);
     raft.listen = Some(listen.address.clone());
     raft.security = security;
+    raft.allow_insecure = args.allow_insecure;
+    raft.admin_refusal = admin_refusal(&args, &raft.security);
     raft.joins = joins;
     raft.group = token;
     raft.requires_all_founders = args.require_all_founders;
+    raft.leases.lock_ttl = args.lock_ttl;
     raft.store = with_tables;
     raft.recovery_tag = args.min_revision;
     raft.is_upkeep = Some(lessor_etcd::is_upkeep);
@@ -123,6 +126,7 @@ fn with_data_dir(
         pings: Some(pings).filter(|(interval, timeout)| !interval.min(timeout).is_zero()),
         retention: retention(args.auto_compaction_mode, &args.auto_compaction_retention)?,
         serves_json: args.enable_grpc_gateway,
+        allowed_origins: args.cors,
         serves_admin: args.enable_admin_api,
         forces_new_cluster,
         salvages: args.salvage,
@@ -339,6 +343,16 @@ fn peer_security(
             require_loopback(args, listen, FLAGS).map(|()| Security::None)
         }
     }
+}
+
+/// A peer port without TLS must not give away what the client ports keep for the holders of certificates.
+fn admin_refusal(args: &Args, of_peers: &Security) -> Option<&'static str> {
+    let mut client_urls = args.listen_client_urls.iter().chain(&args.listen_native_url);
+    let requires_certificates = args.trusted_ca_file.is_some() && client_urls.all(|url| url.is_tls);
+    (requires_certificates && matches!(of_peers, Security::None) && !args.allow_insecure).then_some(
+        "this server requires certificates of its clients, but its peer port has no TLS, so that shows only the status; \
+        give the members https peer URLs, or use etcdctl with --enable-admin-api",
+    )
 }
 
 fn client_tls(args: &Args, warnings: &mut Vec<String>) -> Result<Option<Arc<ClientTls>>, String> {

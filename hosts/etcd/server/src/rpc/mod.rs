@@ -17,6 +17,7 @@ use crate::service::{ETCD_VERSION, Service};
 
 pub(crate) mod call;
 mod cluster;
+mod cors;
 mod grpc;
 pub(crate) mod handler;
 mod maintenance;
@@ -63,8 +64,11 @@ pub(crate) async fn route(
         }
         _ => match extensions.filter(|_| service.config.serves_json) {
             Some(extensions) => {
-                let served = extensions.serve_json(service.clone(), budget, request).await;
-                served.unwrap_or_else(|status| failure(&status))
+                let serve = async |request| {
+                    let served = extensions.serve_json(service.clone(), budget, request).await;
+                    served.unwrap_or_else(|status| failure(&status))
+                };
+                cors::guard(&service.config.allowed_origins, request, serve).await
             }
             None => {
                 failure(&Status::not_found("the JSON gateway is off; see --enable-grpc-gateway"))

@@ -9,8 +9,9 @@ use lessor_raft::machine::{Advice, Recovery};
 use lessor_raft::{Admin, Config, OpenError, RaftError, Security};
 
 use crate::bystanders::{addresses, assert_serve, copied, production, restored, start_all};
-use crate::cluster::{member, put};
-use crate::process::{Server, eventually};
+use crate::cluster::{assert_revisions_rise, member, put};
+use crate::pasts::forced;
+use crate::process::{Server, eventually, served};
 use crate::recovery::{STORE, file};
 use crate::released::unpack;
 
@@ -24,11 +25,13 @@ async fn refusal(server: &mut Server) -> (String, Vec<Advice>) {
     (message, bar.advice())
 }
 
-/// Runs the `resume` command of a message.
-fn resume(message: &str) {
-    let (_, rest) = message.split_once("`lessor-raft resume '").expect(message);
-    let (store, _) = rest.split_once("'`").expect(message);
-    assert!(lessor_raft::resume(store).unwrap());
+const SUPERSEDED: [Advice; 4] =
+    [Advice::Rejoin, Advice::ReadCopy, Advice::ForceNewest, Advice::ResumeAfterRehearsal];
+
+/// The store that this `lessor-raft` command of a message names.
+fn store_in<'a>(message: &'a str, command: &str) -> &'a str {
+    let (_, rest) = message.split_once(&format!("`lessor-raft {command} '")).expect(message);
+    rest.split_once("'`").expect(message).0
 }
 
 fn admin(address: &str) -> Admin {
@@ -147,12 +150,33 @@ async fn member_restored_alone_resumes_once_the_others_are_emptied() {
     let (message, advice) = refusal(&mut servers[0]).await;
     assert_eq!(advice, [Advice::Replace, Advice::ReadCopy, Advice::Resume]);
     assert!(message.contains("emptied"), "{message}");
-    resume(&message);
+    assert!(lessor_raft::resume(store_in(&message, "resume")).unwrap());
     servers[0].spawn().ready().await;
     for (server, address) in servers.iter_mut().zip(&peers).skip(1) {
         add(&peers[0], server, address).await;
     }
     assert_serve(&servers, 20).await;
+}
+
+#[tokio::test]
+async fn mistaken_force_is_undone_by_another() {
+    let (mut old, peers, mut mistake) = forced().await;
+    let last = served(async || mistake.client.put("lock", "", 0).await).await.unwrap();
+    old[1].spawn();
+    assert_eq!(refusal(&mut old[0]).await.1, SUPERSEDED);
+    old[1].exit().await;
+    mistake.signal("KILL").await;
+
+    let refused = lessor_raft::resume(file(&old[0], STORE)).unwrap_err().to_string();
+    assert!(refused.contains("--force-new-cluster"), "{refused}");
+    let end =
+        |server| Recovery::new(LogIndex(0)).inspect(&file(server, STORE)).unwrap().1.unwrap().last;
+    let at = usize::from(end(&old[1]) > end(&old[0]));
+    let alone =
+        format!("--name {0} --data-dir . --initial-cluster {0}=http://{1}", at + 2, peers[at + 1]);
+    old[at].respawn(&format!("{alone} --force-new-cluster")).ready().await;
+    assert_revisions_rise(&old[at], last.header.unwrap().revision).await;
+    assert_serve(&old[at..=at], 40).await;
 }
 
 #[tokio::test]
@@ -162,7 +186,7 @@ async fn stores_that_releases_have_barred() {
         let mut server = member(2, &peers, "");
         unpack(&format!("{release}/barred/lessor.redb.gz"), &file(&server, STORE));
         let (message, advice) = refusal(&mut server).await;
-        assert_eq!(advice, [Advice::Rejoin, Advice::ReadCopy, Advice::Resume], "{release}");
+        assert_eq!(advice, SUPERSEDED, "{release}");
         assert!(message.contains("keep this member's files"), "{message}");
 
         // A program that embeds the library gets the command too.
@@ -170,7 +194,9 @@ async fn stores_that_releases_have_barred() {
         let refused = lessor_raft::open(config).await.unwrap_err();
         let OpenError::Log { error, .. } = &refused else { panic!("{refused}") };
         assert!(matches!(error.downcast_ref(), Some(RaftError::Barred(_))), "{error}");
-        resume(&refused.to_string());
+        let message = refused.to_string();
+        let store = store_in(&message, "resume --after-rehearsal");
+        assert!(lessor_raft::resume_after_rehearsal(store).unwrap());
     }
 }
 
@@ -196,7 +222,7 @@ fn released_bar_code_decides_advice() {
     drop(database);
 
     let bar = Recovery::new(LogIndex(0)).diagnose_bar(&store).unwrap().unwrap();
-    assert_eq!(bar.advice(), [Advice::Rejoin, Advice::ReadCopy, Advice::Resume]);
+    assert_eq!(bar.advice(), SUPERSEDED);
     assert_eq!(
         bar.condition(),
         "member 1 has replaced this member's group by a different one, which lacks any write that only the old group has"

@@ -226,9 +226,9 @@ async fn store_barred_by_9d770a2() {
 async fn resume_barred_store(release: &str) {
     let mut server = member(2, &addresses(), "");
     unpack(&format!("{release}/barred/lessor.redb.gz"), &file(&server, STORE));
-    assert_refuses(server.spawn(), "`lessor-raft resume '").await;
+    assert_refuses(server.spawn(), "`lessor-raft resume --after-rehearsal '").await;
     assert_eq!(server.times_logged("move all its files away"), 0);
-    assert!(lessor_raft::resume(file(&server, STORE)).unwrap());
+    assert!(lessor_raft::resume_after_rehearsal(file(&server, STORE)).unwrap());
     assert!(!lessor_raft::resume(file(&server, STORE)).unwrap());
     let alone = format!(
         "--name 2 --data-dir . --force-new-cluster --listen-peer-urls http://{}",

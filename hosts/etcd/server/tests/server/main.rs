@@ -6,6 +6,7 @@ mod bystanders;
 mod client;
 mod cluster;
 mod config_file;
+mod cors;
 mod defrag;
 mod environment;
 mod flags;

@@ -54,7 +54,7 @@ pub(crate) async fn kill_all(servers: &mut [Server]) {
 }
 
 /// Kills production, and forces member 1, which then has 40 keys. Returns the other two, the addresses and that member.
-async fn forced() -> (Vec<Server>, Vec<String>, Server) {
+pub(crate) async fn forced() -> (Vec<Server>, Vec<String>, Server) {
     let (mut servers, peers, _) = production().await;
     kill_all(&mut servers).await;
     let mut forced = copied(&servers.remove(0), member(1, &peers[..1], "--force-new-cluster"));
@@ -73,7 +73,7 @@ async fn old_majority_stops_for_a_recovery_with_writes() {
     forced.spawn();
     for server in &mut old {
         assert_refuses(server, "by a recovered one").await;
-        let error = server.logged("`lessor-raft resume '/").await;
+        let error = server.logged("`lessor-raft resume --after-rehearsal '/").await;
         let advice = "/lessor.redb'`. Set --initial-cluster-state existing";
         assert!(error.contains(advice) && !error.contains("restore"), "{error}");
     }
@@ -288,7 +288,8 @@ async fn learner_is_not_ready() {
 #[tokio::test]
 async fn founder_first_starts_after_a_replacement() {
     let peers = Vec::from_iter((0..5).map(|_| free_address()));
-    let mut servers = Vec::from_iter((1..=4).map(|id| member(id, &peers, "")));
+    let mut servers =
+        Vec::from_iter((1..=4).map(|id| member(id, &peers, "--require-all-founders=false")));
     start_all(&mut servers).await;
     put_keys(&servers[0], "a").await;
     replace(&mut servers, &peers, 1).await;

@@ -1,10 +1,13 @@
-//! The peer port, when the peers' authority also vouches for clients.
+//! The peer port gives a caller nothing that the client port would refuse it.
 
+use lessor::MemberId;
 use lessor_raft::{Admin, Security, Tls};
-use test_support::certificates::{self, Authority, DnType};
+use test_support::certificates::{self, Authority, DnType, ExtendedKeyUsagePurpose};
 use test_support::ports::free_address;
 
+use self::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
 use crate::process::{Server, eventually};
+use crate::recovery::file;
 
 const WARNING: &str = "a client can download the store";
 const FILES: &str = "--cert-file member --key-file member --trusted-ca-file clients \
@@ -17,7 +20,12 @@ fn authority(parent: Option<&Authority>) -> Authority {
 
 /// A key and its certificate, in PEM.
 fn issue(authority: &Authority, name: &str) -> String {
+    issue_for(authority, name, &[])
+}
+
+fn issue_for(authority: &Authority, name: &str, usages: &[ExtendedKeyUsagePurpose]) -> String {
     let identity = certificates::issue(authority, &["127.0.0.1", &format!("{name}.test")], |it| {
+        it.extended_key_usages = usages.into();
         it.distinguished_name.push(DnType::CommonName, name);
         it.distinguished_name.push(DnType::OrganizationName, "member");
     });
@@ -90,5 +98,32 @@ async fn shared_authority_warning() {
         write(&server, "clients", &authority(parent).pem());
         eventually(async || server.times_logged("reloaded the certificates") == reloads).await;
         assert_eq!(server.times_logged(WARNING), before + usize::from(parent.is_some()));
+    }
+}
+
+#[tokio::test]
+async fn client_certificate_is_no_peer_certificate() {
+    let root = authority(None);
+    for (flags, serves_client) in [("", false), ("--peer-cert-allowed-cn member", true)] {
+        let (mut server, peer) = prepare(&root, flags);
+        server.spawn().ready().await;
+        let back_up = async |usages: &[_]| {
+            write(&server, "caller", &issue_for(&root, "member", usages));
+            let [peers, own] = ["peers", "caller"].map(|name| file(&server, name));
+            let security = Security::Tls(Tls::load(peers, &own, &own).unwrap());
+            let backup = file(&server, &format!("backup-{}", usages.len()));
+            Admin::new(&security, "leases", MemberId(0), &peer).backup(backup).await
+        };
+        for usages in [&[][..], &[ClientAuth, ServerAuth]] {
+            eventually(async || back_up(usages).await.is_ok()).await;
+        }
+        eventually(async || match back_up(&[ClientAuth]).await {
+            Ok(_) => {
+                assert!(serves_client, "a client downloads the store");
+                true
+            }
+            Err(error) => !serves_client && error.to_string().contains("serverAuth"),
+        })
+        .await;
     }
 }

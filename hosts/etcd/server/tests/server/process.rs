@@ -75,7 +75,9 @@ impl Server {
         let client = Client::new(&format!("http://{address}"));
         let directory = tempfile::tempdir().unwrap();
         let arguments = arguments.split_whitespace().map(Into::into).collect();
-        let (variables, log) = Default::default();
+        // Only the tests of the wait after a recovery sit through it.
+        let variables = vec![("LESSOR_LOCK_TTL".to_owned(), "0".to_owned())];
+        let log = Arc::default();
         Self { address, client, arguments, directory, variables, log, child: None, ready: None }
     }
 

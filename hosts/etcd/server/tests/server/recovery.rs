@@ -200,12 +200,14 @@ async fn native_client_across_lagging_survivor() {
 
 #[tokio::test]
 async fn first_election_needs_all_founders() {
-    // The warning comes after ten election timeouts.
-    let flags = "--require-all-founders --heartbeat-interval 50 --election-timeout 500";
+    // The warning comes after three election timeouts.
+    let flags = "--heartbeat-interval 50 --election-timeout 500";
     let peers = [(); 3].map(|()| free_address());
     let mut servers = [1, 2, 3].map(|id| member(id, &peers, flags));
     servers[0].spawn();
-    servers[1].spawn().logged("needs every founder").await;
+    let warning = servers[1].spawn().logged("needs every founder").await;
+    assert!(warning.contains(&format!("3={}", peers[2])), "{warning}");
+    assert!(warning.contains("--require-all-founders"), "{warning}");
     assert_eq!(servers[1].times_logged("ready to serve"), 0);
     servers[2].spawn();
     for server in &mut servers {
@@ -216,6 +218,25 @@ async fn first_election_needs_all_founders() {
     }
     servers[0].spawn();
     servers[1].spawn().ready().await;
+}
+
+#[tokio::test]
+async fn majority_founds_on_request() {
+    let peers = [(); 3].map(|()| free_address());
+    let mut servers = [1, 2].map(|id| member(id, &peers, "--require-all-founders=false"));
+    servers[0].spawn();
+    servers[1].spawn().ready().await;
+}
+
+#[cfg(unix)]
+#[tokio::test]
+async fn new_files_are_private() {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    let server = only_member().await;
+    for name in [STORE, JOURNAL] {
+        assert_eq!(file(&server, name).metadata().unwrap().permissions().mode() & 0o777, 0o600);
+    }
 }
 
 #[tokio::test]

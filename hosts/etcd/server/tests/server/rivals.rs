@@ -104,7 +104,7 @@ async fn assert_loses(
 
     kill_all(winners).await;
     for server in &*losers {
-        assert!(lessor_raft::resume(file(server, STORE)).unwrap());
+        assert!(lessor_raft::resume_after_rehearsal(file(server, STORE)).unwrap());
     }
     start_all(losers).await;
     assert_serve(losers, lost).await;

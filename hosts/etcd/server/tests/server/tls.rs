@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use lessor::MemberId;
 use lessor_raft::pem::provider;
-use lessor_raft::{Admin, Security, Tls};
+use lessor_raft::{Admin, AdminError, Security, Tls};
 use test_support::certificates::{
     Authority, CertificateParams, Identity, KeyPair, authority, expire, issue,
 };
@@ -14,6 +15,7 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 use crate::process::{Server, eventually, http};
+use crate::recovery::file;
 
 /// An authority, and a certificate that it has issued for clients, servers and peers.
 struct Credentials {
@@ -44,6 +46,16 @@ impl Credentials {
         server: &Server,
         shown: Option<(&CertificateDer<'static>, &KeyPair)>,
     ) -> Option<u16> {
+        self.send(server, shown, "GET /version", "").await
+    }
+
+    async fn send(
+        &self,
+        server: &Server,
+        shown: Option<(&CertificateDer<'static>, &KeyPair)>,
+        request: &str,
+        body: &str,
+    ) -> Option<u16> {
         let mut roots = RootCertStore::empty();
         roots.add(self.authority.der().clone()).unwrap();
         let config = ClientConfig::builder_with_provider(provider())
@@ -62,7 +74,7 @@ impl Credentials {
         let stream = TcpStream::connect(&server.address).await.unwrap();
         let stream =
             TlsConnector::from(Arc::new(config)).connect("127.0.0.1".try_into().unwrap(), stream);
-        Some(http(stream.await.ok()?, "GET /version", "").await?.0)
+        Some(http(stream.await.ok()?, request, body).await?.0)
     }
 
     fn own(&self) -> Option<(&CertificateDer<'static>, &KeyPair)> {
@@ -123,4 +135,59 @@ async fn certificate_reload() {
     let new_peer = load();
     eventually(async || is_served(&new, &new_peer).await == [true; 2]).await;
     assert_eq!(is_served(&old, &old_peer).await, [false; 2]);
+}
+
+/// Starts a cluster with client certificates and plain peer ports. Returns it, and a client of each peer port.
+async fn with_plain_peers(
+    credentials: &Credentials,
+    size: usize,
+    flags: &str,
+) -> (Vec<Server>, Vec<Admin>) {
+    let peers = Vec::from_iter((1..=size).map(|id| (id, free_address())));
+    let list =
+        Vec::from_iter(peers.iter().map(|(id, peer)| format!("{id}=http://{peer}"))).join(",");
+    let flags = format!(
+        "--cert-file cert --key-file key --trusted-ca-file ca --initial-cluster {list} {flags}"
+    );
+    let mut servers =
+        Vec::from_iter((1..=size).map(|id| Server::new("https", &format!("--name {id} {flags}"))));
+    servers.iter().for_each(|server| credentials.install(server));
+    crate::bystanders::start_all(&mut servers).await;
+    let admin = |(_, peer): &(_, String)| Admin::new(&Security::None, "leases", MemberId(0), peer);
+    (servers, peers.iter().map(admin).collect())
+}
+
+#[tokio::test]
+async fn plain_peer_port_shows_only_the_status() {
+    let credentials = Credentials::new("trusted", |_| {});
+    let (mut servers, admins) = with_plain_peers(&credentials, 3, "--enable-admin-api").await;
+    for admin in &admins {
+        eventually(async || admin.status().await.is_ok()).await;
+        for result in [
+            admin.backup(file(&servers[0], "backup")).await.map(drop),
+            admin.register(MemberId(4), "127.0.0.1:1").await,
+            admin.add(MemberId(4)).await,
+            admin.remove(MemberId(3)).await,
+            admin.demote().await,
+        ] {
+            assert!(matches!(result, Err(AdminError::Forbidden(_))), "{result:?}");
+        }
+    }
+    // The members forward the writes and the membership changes of clients.
+    let post = async |server, path, body| {
+        credentials.send(server, credentials.own(), &format!("POST /v3/{path}"), body).await
+    };
+    for server in &servers {
+        eventually(async || post(server, "kv/put", r#"{"key": "YQ=="}"#).await == Some(200)).await;
+    }
+    let remove = async || post(&servers[0], "cluster/member/remove", r#"{"ID": 3}"#).await;
+    eventually(async || matches!(remove().await, Some(200 | 404))).await;
+    assert_eq!(servers[2].exit().await.code(), Some(1));
+}
+
+#[tokio::test]
+async fn plain_peer_port_is_opened_on_request() {
+    let credentials = Credentials::new("trusted", |_| {});
+    let (servers, admins) = with_plain_peers(&credentials, 1, "--allow-insecure").await;
+    eventually(async || admins[0].backup(file(&servers[0], "backup")).await.is_ok()).await;
 }

@@ -32,6 +32,7 @@ const FUZZER: Fuzzer = Fuzzer {
         "both rivals serve",
         "a rival waits",
         "resumed",
+        "waited for holders",
     ],
 };
 /// How many election timeouts the group may take to recover, once the faults have ended.
@@ -103,6 +104,7 @@ impl Group {
             limits: LogLimits { log: case.pick(&[SMALLEST_LOG_BYTES, 4 << 10, 1 << 20]) },
             has_addresses: case.one_in(2),
             requires_all: case.one_in(2),
+            holder_wait: 0,
         };
         let founders = &FOUNDERS[..case.pick(&[1, 2, 3, 3, 3])];
         case.say(|| format!("{} founders with {}", founders.len(), describe_setup(setup)));

@@ -3,7 +3,7 @@
 //! The rules are those under "Who meets whom" in docs/internals/raft.md. A member stops only if its cluster has no
 //! stake, has the lower one, or has served and lost a tie, and only after it has yielded for a while. No cluster starts
 //! to serve beside a rival that it reaches. In the end one cluster serves, unless both have the highest stake, and then
-//! both report that.
+//! both report that. The rival's first election waits for the holders of lost locks.
 
 use std::collections::BTreeMap;
 
@@ -66,6 +66,8 @@ pub(super) struct Rivals {
     calm_since: u64,
     /// Since when the calm old cluster has reached a rival with a stake.
     met_since: u64,
+    /// When the new cluster last started, or was reached by the serving old one, until it first serves.
+    new_waits_since: Option<u64>,
 }
 
 struct Cluster {
@@ -117,7 +119,8 @@ impl Rivals {
         old.run(timeout);
         old.outbound.clear();
 
-        let mut new = World::bootstrap(setup, &[], case.bits());
+        let holder_wait = case.pick(&[0, 0, 6 * timeout]);
+        let mut new = World::bootstrap(Setup { holder_wait, ..setup }, &[], case.bits());
         new.foreign = old.running();
         let founders = &[RECOVERED, PARTNER][..case.pick(&[1, 1, 1, 2])];
         case.say(|| {
@@ -140,6 +143,7 @@ impl Rivals {
             is_linked: true,
             calm_since: 0,
             met_since: 0,
+            new_waits_since: Some(0),
         };
         rivals.new.must_wait = true;
         if !case.one_in(3) {
@@ -188,6 +192,8 @@ impl Rivals {
                 if age == Age::Old {
                     self.old_stake.handle_outage();
                     self.calm_since = self.now;
+                } else {
+                    self.restart_holder_wait();
                 }
             }
             Step::Resume(age) => {
@@ -269,6 +275,7 @@ impl Rivals {
         // A cluster has served even if the rival's next message deposes its new leader.
         self.old.update(case, self.now);
         self.new.update(case, self.now);
+        self.check_holder_wait(case);
         self.new.receive(&mut self.old.world, is_linked);
         self.old.receive(&mut self.new.world, is_linked);
         self.check_stops(case, Age::Old);
@@ -277,6 +284,26 @@ impl Rivals {
         self.new.update(case, self.now);
         self.old.check_waiting(&self.new, is_linked);
         self.new.check_waiting(&self.old, is_linked);
+    }
+
+    fn restart_holder_wait(&mut self) {
+        self.new_waits_since = self.new_waits_since.map(|_| self.now);
+    }
+
+    /// The old cluster's gossip takes up to an election timeout to arrive.
+    fn check_holder_wait(&mut self, case: &Case<fuzzer::Step>) {
+        if self.new.must_wait && self.old.serves {
+            self.restart_holder_wait();
+        }
+        let wait = self.new.world.setup.holder_wait;
+        if let Some(since) = self.new_waits_since.take_if(|_| self.new.serves) {
+            let waited = self.now - since;
+            case.reach("waited for holders", wait > 0);
+            assert!(
+                waited + self.timeout >= wait,
+                "expected the new cluster to wait {wait} ticks for lock holders, but it serves after {waited}"
+            );
+        }
     }
 
     fn update_stakes(&mut self) {

@@ -32,6 +32,8 @@ pub(super) struct Setup {
     pub(super) limits: LogLimits,
     pub(super) has_addresses: bool,
     pub(super) requires_all: bool,
+    /// How long a restored member waits for lock holders, in ticks.
+    pub(super) holder_wait: u64,
 }
 
 impl Setup {
@@ -43,11 +45,13 @@ impl Setup {
         limits: LogLimits { log: 4 << 10 },
         has_addresses: false,
         requires_all: false,
+        holder_wait: 0,
     };
 
     fn open(self, settings: &Settings, origin: Option<Origin>, log: &Model, applied: u64) -> Peer {
         let mut founding = Founding::default();
         founding.requires_all = self.requires_all;
+        founding.holder_wait = self.holder_wait;
         founding.origin = origin;
         founding.has_unique_index = origin.is_some();
         founding.lineage.clone_from(&log.lineage);

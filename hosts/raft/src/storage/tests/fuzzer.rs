@@ -235,7 +235,7 @@ impl Machine {
                 return Ok(());
             }
             Step::Resume => {
-                let result = self.recovery(false).resume(STORE.as_ref());
+                let result = self.recovery(false).resume(STORE.as_ref(), true);
                 self.expected.handle_resume(result.as_ref().ok().copied());
                 case.reach("resumed", result?);
                 return Ok(());

@@ -40,6 +40,8 @@ pub(crate) enum Reply {
     // Protocol 6.
     /// `None` while the member starts or stops.
     Roster(Option<RosterRecord>),
+    /// Why the port does not serve the call. It needs no protocol of its own: a caller that cannot decode it fails too.
+    Forbidden(String),
 }
 
 #[derive(Debug, Serialize, Deserialize)]

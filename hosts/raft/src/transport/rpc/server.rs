@@ -30,6 +30,8 @@ pub(crate) struct Service {
     pub(crate) group: Group,
     pub(crate) store: BackupSource,
     pub(crate) platform: Arc<dyn Platform>,
+    /// See [`Config::admin_refusal`](crate::Config::admin_refusal).
+    pub(crate) admin_refusal: Option<&'static str>,
 }
 
 /// Returns when the connection ends, which cancels its calls.
@@ -37,6 +39,7 @@ pub(in crate::transport) async fn serve(
     Connection { reader, mut writer }: Connection,
     service: &OnceLock<Service>,
     slot: &Slot,
+    is_operator: bool,
 ) {
     let (replies, mut queued) = mpsc::channel(knobs::UNSENT_CALLS.get());
     let backup = &OnceCell::new();
@@ -57,7 +60,7 @@ pub(in crate::transport) async fn serve(
                     None => return,
                     Some((id, Call::Cancel)) => cancels.remove(&id).iter().for_each(AbortHandle::abort),
                     Some((id, call)) => {
-                        let (work, cancel) = abortable(async move { (id, dispatch(service.get(), call, backup).await) });
+                        let (work, cancel) = abortable(async move { (id, dispatch(service.get(), call, backup, is_operator).await) });
                         cancels.insert(id, cancel);
                         // The calls share one task, whose tokio budget would make every ready call yield in turn.
                         running.push(unconstrained(work));
@@ -74,7 +77,17 @@ pub(in crate::transport) async fn serve(
     }
 }
 
-async fn dispatch(service: Option<&Service>, call: Call, backup: &OnceCell<Spool>) -> Reply {
+async fn dispatch(
+    service: Option<&Service>,
+    call: Call,
+    backup: &OnceCell<Spool>,
+    is_operator: bool,
+) -> Reply {
+    if let Some(why) = service.and_then(|service| service.admin_refusal)
+        && !is_always_served(&call, is_operator)
+    {
+        return Reply::Forbidden(why.to_owned());
+    }
     match (call, service) {
         (Call::Request(request), Some(service)) => Reply::Response(service.request(request).await),
         (Call::Request(_), None) => Reply::Response(Err(NO_LEADER)),
@@ -103,6 +116,15 @@ async fn dispatch(service: Option<&Service>, call: Call, backup: &OnceCell<Spool
         }
         (Call::Backup { .. }, None) => Reply::Backup(Err("it is still starting; try again".into())),
         (Call::Cancel, _) => unreachable!("handled by the connection"),
+    }
+}
+
+/// Members forward requests and membership changes, but none takes a backup of another.
+fn is_always_served(call: &Call, is_operator: bool) -> bool {
+    match call {
+        Call::Status | Call::Roster | Call::Cancel => true,
+        Call::Request(_) | Call::Add(_) | Call::Remove(_) | Call::Register(..) => !is_operator,
+        Call::Backup { .. } => false,
     }
 }
 

@@ -9,7 +9,7 @@ use clap::{Arg, Parser, ValueEnum};
 use tokio_rustls::rustls::pki_types::ServerName;
 use tracing::Level;
 
-use super::values::{duration, host, level, member, number, quota};
+use super::values::{duration, host, level, member, number, origin, quota};
 use crate::limits::DEFAULT_MAX_STREAMS;
 use crate::url::Url;
 
@@ -68,10 +68,10 @@ pub(crate) struct Args {
     /// The cluster's name: `--group` of `lessor-raft` [default: that of the data directory, or leases]
     #[arg(long, value_name = "NAME")]
     pub(crate) initial_cluster_token: Option<String>,
-    /// Makes the first election wait for all members of --initial-cluster, so that a lost disk cannot lead to an empty cluster
-    #[arg(long, env = "LESSOR_REQUIRE_ALL_FOUNDERS", value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value = "false", hide_default_value = true, action = Set, value_parser = BoolishValueParser::new())]
+    /// Makes the first election wait for all members of --initial-cluster, so that empty disks cannot lead to a second cluster
+    #[arg(long, env = "LESSOR_REQUIRE_ALL_FOUNDERS", value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value = "true", action = Set, value_parser = BoolishValueParser::new())]
     pub(crate) require_all_founders: bool,
-    /// Makes this member's store a cluster of one, after the others are lost for good. First keep all members stopped for longer than the longest TTL that guards a lock
+    /// Makes this member's store a cluster of one, after the others are lost for good
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value = "false", hide_default_value = true, action = Set, value_parser = BoolishValueParser::new())]
     pub(crate) force_new_cluster: bool,
     /// With --force-new-cluster: accepts a missing or damaged journal, and loses the writes from the damage on
@@ -83,6 +83,9 @@ pub(crate) struct Args {
     /// The least revision of a restored or forced store, if the clock does not give one above the old cluster's
     #[arg(long, env = "LESSOR_MIN_REVISION", value_name = "REVISION", default_value_t = 0, hide_default_value = true, value_parser = number::<u64>(0..=1 << 62))]
     pub(crate) min_revision: u64,
+    /// The longest TTL that guards a lock, such as 30s: a restored or forced cluster waits 2 s longer before it serves, or with 0 not at all [default: the longest stored TTL of up to 5m, and at least 60s]
+    #[arg(long, env = "LESSOR_LOCK_TTL", value_name = "TIME", value_parser = duration)]
+    pub(crate) lock_ttl: Option<Duration>,
     /// In milliseconds
     #[arg(long, value_name = "MS", default_value_t = 100, value_parser = number::<u64>(1..=10_000))]
     pub(crate) heartbeat_interval: u64,
@@ -121,6 +124,9 @@ pub(crate) struct Args {
     /// Serves JSON below /v3/
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value = "true", action = Set, value_parser = BoolishValueParser::new())]
     pub(crate) enable_grpc_gateway: bool,
+    /// The web pages that may use the JSON gateway, such as https://admin.example.com, or * for all [default: none]
+    #[arg(long, value_name = "ORIGINS", value_delimiter = ',', value_parser = origin)]
+    pub(crate) cors: Vec<String>,
     /// How often idle watches get a progress notification, such as 500ms, 5s or 10m
     #[arg(long, alias = "watch-progress-notify-interval", value_name = "TIME", default_value = "10m", value_parser = duration)]
     pub(crate) experimental_watch_progress_notify_interval: Duration,
@@ -163,7 +169,7 @@ pub(crate) struct Args {
     /// Accepts only peer certificates that are valid for one of these host names or IP addresses
     #[arg(long, value_name = "HOSTS", value_delimiter = ',', value_parser = host)]
     pub(crate) peer_cert_allowed_hostname: Vec<ServerName<'static>>,
-    /// Allows listeners beyond loopback without client certificates: any host that reaches them has full access
+    /// Allows listeners without client certificates beyond loopback, and `lessor-raft` on a plain peer port beside clients with certificates: any caller that reaches them has full access
     #[arg(long, env = "LESSOR_ALLOW_INSECURE", value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value = "false", hide_default_value = true, action = Set, value_parser = BoolishValueParser::new())]
     pub(crate) allow_insecure: bool,
     /// Lets every client add and remove members, move the leader, defragment, and download all data

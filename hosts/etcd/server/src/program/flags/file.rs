@@ -105,8 +105,9 @@ fn to_text(name: &str, argument: Option<&Arg>, value: &Value) -> Result<String, 
         // No flag takes this setting, so it is only reported and its value does not matter.
         Value::Sequence(_) | Value::Mapping(_) => "…".to_owned(),
     };
-    // Go reads a duration in a file as nanoseconds.
-    let is_nanoseconds = argument.is_some_and(args::is_duration) && text.parse::<u64>().is_ok();
+    // Go reads a duration in a file as nanoseconds. A flag that etcd lacks has a variable of its own, and needs a unit.
+    let is_etcds_duration = |it: &Arg| args::is_duration(it) && it.get_env().is_none();
+    let is_nanoseconds = argument.is_some_and(is_etcds_duration) && text.parse::<u64>().is_ok();
     Ok(if is_nanoseconds { text + "ns" } else { text })
 }
 

@@ -10,7 +10,7 @@ pub(super) enum Treatment {
 const IGNORED_BOOLEANS: &str = "debug enable-log-rotation enable-pprof enable-v2 initial-election-tick-advance \
     pre-vote socket-reuse-address socket-reuse-port strict-reconfig-check unsafe-no-fsync";
 const IGNORED_VALUES: &str = "auth-token-ttl backend-batch-interval backend-batch-limit backend-bbolt-freelist-type \
-    bcrypt-cost client-cert-file client-key-file cors discovery-fallback discovery-proxy discovery-srv-name \
+    bcrypt-cost client-cert-file client-key-file discovery-fallback discovery-proxy discovery-srv-name \
     feature-gates grpc-keepalive-min-time log-format log-package-levels log-rotation-config-json logger max-learners \
     max-snapshots max-wals metrics proxy-dial-timeout proxy-failure-wait proxy-read-timeout proxy-refresh-interval \
     proxy-write-timeout raft-read-timeout raft-write-timeout self-signed-cert-validity snapshot-count \

@@ -55,3 +55,13 @@ pub(super) fn level(text: &str) -> Result<Level, &'static str> {
         text => text.parse().map_err(|_| "expected debug, info, warn or error"),
     }
 }
+
+/// Parses an origin into the form in which a browser sends it.
+pub(super) fn origin(text: &str) -> Result<String, &'static str> {
+    let origin = text.trim_end_matches('/').to_ascii_lowercase();
+    match origin.split_once("://") {
+        None if origin == "*" => Ok(origin),
+        Some((_, host)) if !host.is_empty() && !host.contains(['/', '*']) => Ok(origin),
+        _ => Err("expected SCHEME://HOST or SCHEME://HOST:PORT, or * alone"),
+    }
+}

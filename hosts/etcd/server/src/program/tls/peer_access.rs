@@ -70,7 +70,7 @@ pub(crate) fn check_authorities(peers: &Tls, clients: &ClientTls) {
     {
         warn!(
             "an authority in --trusted-ca-file is in --peer-trusted-ca-file too, or below one there, so a client can \
-            download the store and act as a member through the peer port; use separate authorities, or set {FLAGS}"
+            download the store through the peer port, unless its certificate is only for clientAuth; use separate authorities, or set {FLAGS}"
         );
     }
 }
