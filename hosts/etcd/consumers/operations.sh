@@ -63,7 +63,7 @@ step_operator() {
     rm -r "$work"/data-1/*
     expect 'restored at index' "$programs/lessor-raft" restore "$work/snapshot" "$work/data-1/lessor.redb"
     clusters[1]=1=http://127.0.0.1:24711
-    start_member 1
+    start_member 1 --lock-ttl 0
     await 60 'the restored member' is_healthy 1
     expect '^a.1$' etcdctl --endpoints "$(url 1)" get a
     expect compacted timeout 30 etcdctl --endpoints "$(url 1)" watch a --rev $((revision + 1))
@@ -156,7 +156,22 @@ step_upgrade() {
     stop workload
     expect 'attached keys\(\[kept\]\)' ctl lease timetolive --keys "$lease"
     await 60 'one hash' has_one_hash
+    upgrade_recovered_member
     echo "upgrade: from ${RELEASE_PROGRAMS:-$RELEASE} with no lease lost; $(grep ^handovers "$work/workload.log" | tail -n 1)"
+}
+
+# A cluster that the release has recovered, and that has served since, neither waits nor retires its leases.
+upgrade_recovered_member() {
+    local lease
+    stop_all
+    start_cluster release 1
+    stop 1 TERM
+    start_member 1 --force-new-cluster
+    await 60 'the forced member' is_healthy 1
+    lease=$(ctl lease grant 600 | cut -d ' ' -f 2)
+    programs_of[1]=$programs/lessor-server
+    LESSOR_LOCK_TTL=1h restart 1
+    expect keepalived ctl lease keep-alive --once "$lease"
 }
 
 # Measures one member of each server.

@@ -4,7 +4,8 @@
 
 step_recovery() {
     install_packages jq
-    local flags=(--require-all-founders) page=$work/page bin situation block revision=0
+    local page=$work/page bin situation block revision=0
+    local -x LESSOR_LOCK_TTL=0
     bin=$(realpath "$programs")
     mkdir "$page"
     awk -v page="$page" '
@@ -30,7 +31,7 @@ exec_block() {
     # shellcheck disable=SC2016
     exec env PATH="$bin:$PATH" ETCD_NAME="$1" ETCD_DATA_DIR="$work/data-$1" ETCD_INITIAL_CLUSTER="${clusters[$1]}" \
         ETCD_LISTEN_CLIENT_URLS="$(url "$1")" ETCD_INITIAL_ADVERTISE_PEER_URLS="http://127.0.0.1:247${1}1" \
-        LESSOR_REQUIRE_ALL_FOUNDERS=true OLD="$(url 4)" NEW="$(url "$1")" \
+        OLD="$(url 4)" NEW="$(url "$1")" \
         "${@:3}" bash -euo pipefail -c 'lessor-server() { exec lessor-server "$@"; }; source "$0"' "$page/$2.sh"
 }
 
@@ -113,13 +114,18 @@ recover_mistaken_force() {
     for member in 1 3; do await_exit $member 'lessor-raft resume'; done
     stop 2
     for member in 1 3; do
-        run_block $member resume-a-member-1
+        ! try_block $member resume-a-member-1 || fail "the superseded member $member was resumed"
+        run_block $member resume-a-member-2
         [ ! -e "$work/data-$member/removed" ] || fail "the example unit would not start member $member"
         start_member $member
     done
     check_serves 1 newer
     start_member 2
     await_exit 2 'its old group still serves'
+    run_block 2 resume-a-member-1
+    start_member 2
+    await_log 2 'member started'
+    stop 2
     run_block 2 replace-a-member-1
     add_by_page 2
 }
@@ -175,7 +181,7 @@ recover_lost_cluster() {
 }
 
 recover_keys_of_etcd() {
-    local flags=() all=${clusters[1]} lease value copied
+    local all=${clusters[1]} lease value copied
     start_cluster etcd 4
     lease=$(ctl_at 4 lease grant 86400 | cut -d ' ' -f 2)
     expect OK ctl_at 4 put $'lock/ \n\xff' '' --lease "$lease"

@@ -18,10 +18,10 @@ func main() {
 	log.SetFlags(0)
 	commands := map[string]func(){
 		"workload": workload, "idle-streams": idleStreams, "many-watches": manyWatches, "large-revoke": largeRevoke,
-		"holder": holder,
+		"holder": holder, "tireless-holder": tirelessHolder,
 	}
 	if len(os.Args) < 3 || commands[os.Args[1]] == nil {
-		log.Fatal("usage: clientv3 workload|idle-streams|many-watches|large-revoke|holder ENDPOINTS [SERVER_PID]")
+		log.Fatal("usage: clientv3 workload|idle-streams|many-watches|large-revoke|holder|tireless-holder ENDPOINTS [SERVER_PID]")
 	}
 	commands[os.Args[1]]()
 }

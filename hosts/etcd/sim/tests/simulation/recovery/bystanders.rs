@@ -113,7 +113,7 @@ impl Cluster {
     }
 
     /// One member forces a new cluster while the others are merely stopped. The others refuse to serve until the
-    /// operator undoes the recovery with `lessor-raft resume`.
+    /// operator undoes the recovery with `lessor-raft resume --after-rehearsal`.
     pub(crate) async fn undo_recovery(&self, machine: &Arc<Machine>) {
         let id = id_of(&self.roster().await, machine);
         self.members.iter().for_each(|member| member.process().kill());
@@ -123,8 +123,14 @@ impl Cluster {
         machine.process().kill();
         for old in self.others(machine) {
             self.spawn(&old, Start::Usual);
-            self.must_exit(&old, &Advice::Resume).await;
-            if let Err(error) = self.resume(&old) {
+            self.must_exit(&old, &Advice::ResumeAfterRehearsal).await;
+            if self.resume(&old, false).is_ok() {
+                let what = format!(
+                    "{old} resumes, although the forced member may have given out higher tokens"
+                );
+                return self.run.fail(Rule::Rising, what).await;
+            }
+            if let Err(error) = self.resume(&old, true) {
                 self.has_no_remedy::<()>(&old, &error).await;
             }
             self.must_start(&old, Start::Usual).await;

@@ -2,6 +2,7 @@
 //! repeated.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use lessor::{LogIndex, MemberId};
 use lessor_raft::machine::{Advice, Platform as _, Recovery};
@@ -23,6 +24,7 @@ pub(crate) struct Cluster {
     pub(crate) members: Vec<Arc<Machine>>,
     pub(crate) backups: Vec<Backup>,
     pub(crate) requires_all_founders: bool,
+    pub(crate) lock_ttl: Duration,
     token: &'static str,
     /// A bystander cluster has no clients, because all clients check the same history.
     pub(crate) is_bystander: bool,
@@ -68,6 +70,7 @@ impl Cluster {
             members,
             backups: Vec::new(),
             requires_all_founders,
+            lock_ttl: Duration::from_secs(run.setting("recoveries-wait").map_or(0, |_| 3)),
             token,
             is_bystander: false,
             console,
@@ -259,7 +262,7 @@ impl Cluster {
                 .await;
         }
         // The next command reads a later time, unless a script runs them all at once.
-        sleep(std::time::Duration::from_millis(self.run.pick(&[0, 1, 900]))).await;
+        sleep(Duration::from_millis(self.run.pick(&[0, 1, 900]))).await;
     }
 
     /// `lessor-raft leave`.
@@ -270,8 +273,9 @@ impl Cluster {
     }
 
     /// `lessor-raft resume`.
-    pub(crate) fn resume(&self, machine: &Arc<Machine>) -> Result<(), String> {
-        self.run_tool(machine, "resume", |recovery| recovery.resume(STORE.as_ref()).map(drop))
+    pub(crate) fn resume(&self, machine: &Arc<Machine>, was_rehearsal: bool) -> Result<(), String> {
+        let name = if was_rehearsal { "resume --after-rehearsal" } else { "resume" };
+        self.run_tool(machine, name, |it| it.resume(STORE.as_ref(), was_rehearsal).map(drop))
     }
 
     pub(crate) fn run_tool<T>(
@@ -306,9 +310,9 @@ impl Cluster {
     async fn verify(&self, backup: &Backup) -> Keys {
         let spare = Machine::new(&self.run, "spare", "spare:2380".into());
         self.must_restore(backup, &spare).await;
-        // The other machines wait for the spare, so it has a short heartbeat interval.
-        let process =
-            spare.start_server(self.flags(&spare, Start::Alone) + " --heartbeat-interval 10");
+        // The other machines wait for the spare, so it has a short heartbeat interval, and no holders to wait for.
+        let flags = self.flags_with(&spare, Start::Alone, Duration::ZERO);
+        let process = spare.start_server(flags + " --heartbeat-interval 10");
         let read = async || client::read(&spare, &backup.keys).await;
         let keys =
             self.run.eventually(Rule::Recoverable, "the restored backup to serve", read).await;
@@ -317,6 +321,10 @@ impl Cluster {
     }
 
     pub(crate) fn flags(&self, machine: &Arc<Machine>, start: Start) -> String {
+        self.flags_with(machine, start, self.lock_ttl)
+    }
+
+    fn flags_with(&self, machine: &Arc<Machine>, start: Start, lock_ttl: Duration) -> String {
         let alone = std::slice::from_ref(machine);
         let (how, members, extra) = match start {
             Start::Usual => ("", &self.members[..], ""),
@@ -335,9 +343,10 @@ impl Cluster {
         format!(
             "--name {} --data-dir /data --allow-insecure=true --enable-admin-api=true \
             --listen-client-urls http://{machine}:{CLIENT_PORT} --listen-native-url http://{machine}:{NATIVE_PORT} \
-            --initial-cluster {list} --require-all-founders={} {}{extra}",
+            --initial-cluster {list} --lock-ttl {}s {} {}{extra}",
             machine.name,
-            self.requires_all_founders,
+            lock_ttl.as_secs(),
+            if self.requires_all_founders { "" } else { "--require-all-founders=false" },
             token.unwrap_or_default()
         )
     }

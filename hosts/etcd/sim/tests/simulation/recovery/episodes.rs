@@ -9,13 +9,14 @@ use super::remote::RemoteClient;
 use super::run::Run;
 
 /// The episodes that configure the whole run, each with its chance in percent.
-const SETTINGS: [(&str, u32); 6] = [
+const SETTINGS: [(&str, u32); 7] = [
     ("three-members", 60),
     ("five-members", 17),
     ("grown-from-one", 30),
     ("slow-network", 67),
     ("remote-client", 30),
     ("interrupted-commands", 90),
+    ("recoveries-wait", 40),
 ];
 
 /// One or two of these follow the founding.
@@ -23,13 +24,14 @@ const PASTS: [&str; 6] =
     ["member-replaced", "member-replaced", "member-moves", "slow-names", "force", "restore"];
 
 /// Each of these may precede a disaster, with its chance in percent.
-const INCIDENTS: [(&str, u32); 6] = [
+const INCIDENTS: [(&str, u32); 7] = [
     ("defragmentations-fail", 15),
     ("member-renamed", 25),
     ("membership-mistake", 33),
     ("disk-fills", 10),
     ("io-errors", 30),
     ("offline-tools", 20),
+    ("lock-is-lost", 20),
 ];
 
 /// So may these, which need a majority without the affected member.
@@ -109,6 +111,7 @@ async fn incident(cluster: &mut Cluster, name: &str) {
         "disk-fills" => Box::pin(cluster.fill_disk(machine)).await,
         "io-errors" => Box::pin(cluster.fail_operations(machine)).await,
         "offline-tools" => Box::pin(cluster.run_offline_tools(machine)).await,
+        "lock-is-lost" => Box::pin(cluster.lose_lock(machine)).await,
         "member-moves" => Box::pin(cluster.move_member(machine)).await,
         "slow-names" => Box::pin(cluster.restart_with_slow_names(machine)).await,
         "membership-mistake" => {

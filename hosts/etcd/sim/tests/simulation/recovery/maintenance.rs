@@ -48,7 +48,7 @@ impl Cluster {
         };
         let outcome = inspect().and_then(|before| {
             self.run_tool(machine, "compact", |it| it.compact(STORE.as_ref()))?;
-            self.resume(machine)?;
+            self.resume(machine, false)?;
             Ok((before, inspect()?))
         });
         if !matches!(outcome, Ok((before @ Some((_, _, false)), after)) if before == after) {

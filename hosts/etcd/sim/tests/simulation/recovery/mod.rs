@@ -17,6 +17,7 @@ mod disasters;
 mod episodes;
 mod etcdctl;
 mod grpc;
+mod holders;
 mod machine;
 mod maintenance;
 mod names;

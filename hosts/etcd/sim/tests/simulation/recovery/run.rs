@@ -27,11 +27,19 @@ pub(crate) enum Rule {
     Recoverable,
     /// A healthy majority that the operator has not touched keeps serving.
     Undisturbed,
+    /// A lock has one holder, also if the recovery loses it.
+    Exclusive,
 }
 
 impl Rule {
-    pub(crate) const ALL: [Self; 5] =
-        [Self::Complete, Self::Single, Self::Rising, Self::Recoverable, Self::Undisturbed];
+    pub(crate) const ALL: [Self; 6] = [
+        Self::Complete,
+        Self::Single,
+        Self::Rising,
+        Self::Recoverable,
+        Self::Undisturbed,
+        Self::Exclusive,
+    ];
 }
 
 #[derive(Default, Debug)]
