@@ -23,9 +23,6 @@ pub enum Error {
     ItemHeld(LeaseId),
     /// An item to attach or claim has an empty key. A [`Member`](crate::Member) rejects such a request. A lessor still
     /// applies such a command, because a log written by an earlier version may contain one.
-    ///
-    /// A driver's handle also returns this error for a request above its size limit; see `Handle::check_size`. A remote
-    /// client's handle returns it for any call beyond its limits, its permissions or the quota, and logs the cause.
     EmptyItem,
 }
 
@@ -37,9 +34,7 @@ impl fmt::Display for Error {
             Self::LeaseNotFound => "lease not found",
             Self::LeaseExists => "lease already exists",
             Self::TtlTooLarge => "too large lease TTL",
-            Self::EmptyItem => {
-                "an item's key is empty, or the request exceeds `max_request_bytes` or a limit for remote clients; see the log"
-            }
+            Self::EmptyItem => "an item's key is empty",
         })
     }
 }

@@ -1,7 +1,7 @@
 //! Errors, with the codes and texts that etcd's clients match.
 
 use lessor::RequestError;
-use lessor::driver::CallError;
+use lessor::driver::{CallError, RejectionKind};
 
 use crate::knobs::refusing::{READ_BYTES, TXN_DEPTH, WRITE_BYTES};
 use crate::limits::MAX_NESTED_OPERATIONS;
@@ -116,25 +116,44 @@ impl Error {
         Self::check(refusal).expect_err("an error is a refusal")
     }
 
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the enums are non-exhaustive")]
     pub(crate) fn of_call(error: &CallError) -> Self {
-        use lessor::Error::{
-            EmptyItem, ItemHeld, LeaseExists, LeaseNotFound, NotPrimary, TtlTooLarge,
-        };
+        use lessor::Error::{EmptyItem, LeaseExists, LeaseNotFound, NotPrimary, TtlTooLarge};
         match error {
             CallError::Request(RequestError::Refused(LeaseNotFound)) => Self::LeaseNotFound,
             CallError::Request(RequestError::Refused(LeaseExists)) => Self::LeaseExists,
             CallError::Request(RequestError::Refused(TtlTooLarge)) => Self::TtlTooLarge,
-            // etcd's clients have no items, so only the handle's size limit refuses content.
-            CallError::Request(RequestError::Refused(EmptyItem | ItemHeld(_))) => {
-                Self::RequestTooLarge
-            }
+            CallError::Request(RequestError::Refused(EmptyItem)) => Self::EmptyKey,
+            CallError::Rejected(why) => match why.kind() {
+                RejectionKind::TooLarge => Self::RequestTooLarge,
+                RejectionKind::Quota => Self::NoSpace,
+                RejectionKind::Limit => Self::TooManyRequests,
+                _ => Self::NoLeader,
+            },
             CallError::Request(
                 RequestError::Refused(NotPrimary) | RequestError::NotPrimary { .. },
             ) => Self::NoLeader,
             CallError::Request(RequestError::Unknown) => Self::Timeout,
-            CallError::Request(RequestError::Stopped)
-            | CallError::Failed(_)
-            | CallError::Unattended => Self::Stopped,
+            _ => Self::Stopped,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use lessor::driver::Rejection;
+
+    use super::*;
+
+    #[test]
+    fn kind_of_a_rejection_decides() {
+        for (kind, expected) in [
+            (RejectionKind::TooLarge, Error::RequestTooLarge),
+            (RejectionKind::Quota, Error::NoSpace),
+            (RejectionKind::Limit, Error::TooManyRequests),
+            (RejectionKind::Certificate, Error::NoLeader),
+        ] {
+            assert_eq!(Error::of_call(&Rejection::new(kind, "").into()), expected);
         }
     }
 }

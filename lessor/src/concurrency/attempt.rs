@@ -20,8 +20,7 @@ use super::Error;
 use super::latch::{Latch, SetOnDrop};
 use super::queue::Queue;
 use super::session::SessionLease;
-use crate::driver::proxy::REFUSED;
-use crate::driver::{CallError, Milestone, Scope, Watch, WatchEvent};
+use crate::driver::{CallError, Milestone, RejectionKind, Scope, Watch, WatchEvent};
 use crate::{Item, LogIndex};
 
 pub(super) enum Mode {
@@ -226,7 +225,8 @@ impl Attempt {
 
 /// Whether a quota or a limit has refused a call.
 fn is_refusal(error: &Error) -> bool {
-    *error == Error::Call(REFUSED.into())
+    let Error::Call(CallError::Rejected(why)) = error else { return false };
+    matches!(why.kind(), RejectionKind::Quota | RejectionKind::Limit)
 }
 
 /// Fails once an item of the session is gone. A client at its watch limit polls instead, and so keeps its lock.

@@ -49,7 +49,7 @@ pub enum Error {
 }
 
 fn cause(error: &CallError) -> String {
-    if may_succeed_later(error) {
+    if matches!(error, CallError::Request(_)) && may_succeed_later(error) {
         "no renew succeeded within the TTL".to_owned()
     } else {
         error.to_string()

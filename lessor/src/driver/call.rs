@@ -38,7 +38,8 @@ pub(super) enum Call {
 #[derive(Debug)]
 pub(super) struct Caller {
     pub(super) reply: oneshot::Sender<Result<Response, RequestError>>,
-    pub(super) cause: CauseSender,
+    /// Only a remote handle has one.
+    pub(super) cause: Option<CauseSender>,
     /// Whether the caller's request holds a permit.
     pub(super) has_permit: bool,
 }

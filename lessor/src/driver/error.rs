@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::log::LogError;
+use super::rejection::{Rejection, RejectionKind};
 use crate::backend::BackendError;
 use crate::{ConfigError, Digest, Error, ReplicaError, RequestError, SnapshotError};
 
@@ -69,6 +70,9 @@ pub enum CallError {
     /// The engine answered with an error.
     #[error(transparent)]
     Request(#[from] RequestError),
+    /// A limit, a quota, a permission or a failed handshake has kept the call from the engine. Nothing was done.
+    #[error(transparent)]
+    Rejected(#[from] Rejection),
     /// The engine has ended with this error. The request may or may not have been executed.
     #[error("the lease engine has failed: {0}")]
     Failed(Arc<DriverError>),
@@ -78,14 +82,15 @@ pub enum CallError {
     Unattended,
 }
 
-/// Request errors compare by value. Engine failures compare by identity, because I/O errors are not comparable.
+/// Request errors and rejections compare by value. Engine failures compare by identity, because I/O errors are not comparable.
 impl PartialEq for CallError {
     fn eq(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Request(one), Self::Request(other)) => one == other,
+            (Self::Rejected(one), Self::Rejected(other)) => one == other,
             (Self::Failed(one), Self::Failed(other)) => Arc::ptr_eq(one, other),
             (Self::Unattended, Self::Unattended) => true,
-            (Self::Request(_) | Self::Failed(_) | Self::Unattended, _) => false,
+            (Self::Request(_) | Self::Rejected(_) | Self::Failed(_) | Self::Unattended, _) => false,
         }
     }
 }
@@ -93,13 +98,14 @@ impl PartialEq for CallError {
 impl Eq for CallError {}
 
 impl CallError {
-    /// The rejection of the lessor, if that is the reason.
+    /// The lessor's own error, if that is the reason.
     #[must_use]
     pub fn refusal(&self) -> Option<Error> {
         match self {
             Self::Request(RequestError::Refused(error)) => Some(*error),
             Self::Request(RequestError::NotPrimary { .. }) => Some(Error::NotPrimary),
             Self::Request(RequestError::Unknown | RequestError::Stopped)
+            | Self::Rejected(_)
             | Self::Failed(_)
             | Self::Unattended => None,
         }
@@ -111,6 +117,11 @@ impl From<CallError> for RequestError {
     fn from(error: CallError) -> Self {
         match error {
             CallError::Request(error) => error,
+            // Peers cannot decode a further variant. The forwarding handle restores the cause.
+            CallError::Rejected(why) if why.kind() == RejectionKind::TooLarge => {
+                Self::Refused(Error::EmptyItem)
+            }
+            CallError::Rejected(_) => Self::NotPrimary { leader: None },
             CallError::Failed(_) | CallError::Unattended => Self::Unknown,
         }
     }

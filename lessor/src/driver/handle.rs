@@ -13,10 +13,10 @@ use super::executor::Executor;
 use super::exit::{self, ExitReceiver, ExitSender};
 use super::expired::Expired;
 use super::forward::{Forward, Forwarder};
-use super::proxy::REFUSED;
 use super::rejection::{Rejection, RejectionHandler, RejectionKind};
 use super::runtime::Runtime;
 use crate::limits::{self, RequestTooLarge};
+use crate::types::request::refusal;
 use crate::{
     Error, HostCommand, Instant, Item, Lease, LeaseId, LeaseOrder, LeaseStatus, LogIndex, Request,
     RequestError, RequestId, Response, Ticket, Ttl,
@@ -52,6 +52,8 @@ struct Engine {
     clock: Clock,
     executor: Executor,
     is_simulated: bool,
+    /// Whether a [`Proxy`](super::proxy::Proxy) takes the calls.
+    is_remote: bool,
     aborted: Arc<AtomicBool>,
     ended: ExitReceiver,
     max_request_bytes: usize,
@@ -332,21 +334,21 @@ impl Handle {
     ///
     /// # Errors
     ///
-    /// Fails if the engine has ended. A remote client cannot subscribe, and gets [`Error::EmptyItem`].
+    /// Fails if the engine has ended. A remote client cannot subscribe, and gets [`CallError::Rejected`].
     #[doc(alias = "ExpiredLeasesC")]
     pub async fn expired(&self) -> Result<Expired, CallError> {
+        // A subscriber can hold back revokes.
+        if self.engine.is_remote {
+            let why = "only a member's own process can call `expired`; use `watch_prefix`";
+            return Err(self.reject(RejectionKind::Forbidden, why));
+        }
         let (sender, batches) = mpsc::channel(crate::knobs::EXPIRED_BATCHES.get());
         let (reply, ready) = oneshot::channel();
         let subscriber = self.number();
         // Created first, so that cancelling this call also unsubscribes.
         let expired = Expired { batches, subscriber, calls: self.calls.downgrade() };
         self.send(Call::Subscribe { subscriber, sender, reply })?;
-        let result = ready.await.map_err(|_| self.engine.ended.error())?;
-        if result == Err(REFUSED) {
-            let why = "only a member's own process can call `expired`; use `watch_prefix`";
-            return Err(self.refuse(Rejection::new(RejectionKind::Forbidden, why)));
-        }
-        result?;
+        ready.await.map_err(|_| self.engine.ended.error())??;
         Ok(expired)
     }
 
@@ -384,8 +386,8 @@ impl Handle {
 
     /// Limits the size of requests through this handle and its clones. By default there is no limit.
     ///
-    /// A larger request never reaches the engine. It is logged with its size and rejected with [`Error::EmptyItem`],
-    /// the rejection for invalid content; [`check_size`](Self::check_size) tells the two causes apart.
+    /// A larger request never reaches the engine. It is logged with its size, and fails with
+    /// [`CallError::Rejected`] of the kind [`TooLarge`](RejectionKind::TooLarge).
     #[must_use]
     pub fn with_max_request_bytes(mut self, limit: usize) -> Self {
         Arc::make_mut(&mut self.engine).max_request_bytes = limit;
@@ -402,14 +404,11 @@ impl Handle {
         limits::check_size(request, self.engine.max_request_bytes)
     }
 
-    /// Sets a handler that gets the typed cause when a call through this handle or its later clones hits a size limit.
-    /// At a remote client the cause may also be a quota, a limit, a forbidden call, a failing connection or a timeout.
-    /// The call itself can only return [`Error::EmptyItem`], `NotPrimary` or `Unknown`. A second handler replaces the
-    /// first.
+    /// Sets a handler that gets each [`Rejection`] of a call through this handle or its later clones. That includes the
+    /// calls that sessions, locks and watches retry, and at a remote client the cause of each timeout. A second handler
+    /// replaces the first.
     ///
-    /// The handler runs in the calling task, before the call returns, and must not block. It also gets the rejections
-    /// of the sessions, locks and watches on this handle, including those that they retry. To tell concurrent calls
-    /// apart, give each a clone with its own handler.
+    /// The handler runs in the calling task, before the call returns, and must not block.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -429,16 +428,22 @@ impl Handle {
         self
     }
 
-    pub(super) fn report(&self, rejection: Rejection) {
+    pub(super) fn report(&self, rejection: &Rejection) {
         if let Some(RejectionHandler(handler)) = &self.engine.on_rejection {
-            handler(rejection);
+            handler(rejection.clone());
         }
     }
 
-    fn refuse(&self, rejection: Rejection) -> CallError {
+    fn reject(&self, kind: RejectionKind, why: impl Into<String>) -> CallError {
+        let rejection = Rejection::new(kind, why);
         tracing::warn!("{rejection}");
-        self.report(rejection);
-        REFUSED.into()
+        self.report(&rejection);
+        rejection.into()
+    }
+
+    pub(super) fn remote(mut self) -> Self {
+        Arc::make_mut(&mut self.engine).is_remote = true;
+        self
     }
 
     /// Returns the caller's clock, tasks and random numbers. Code that uses only these also runs under the simulator.
@@ -463,11 +468,27 @@ impl Handle {
     ///
     /// # Errors
     ///
-    /// Any `CallError`. Which rejections are possible depends on the request.
+    /// Any `CallError`. Which errors are possible depends on the request.
     pub async fn request(&self, request: Request) -> Result<Response, CallError> {
         if let Err(error) = self.check_size(&request) {
-            return Err(self.refuse(Rejection::new(RejectionKind::TooLarge, error.to_string())));
+            return Err(self.reject(RejectionKind::TooLarge, error.to_string()));
         }
+        let may_leave_process = self.engine.is_remote || self.forwarder.is_some();
+        let is_valid_elsewhere = may_leave_process && refusal(&request).is_none();
+        match self.request_or_forward(request).await {
+            // No item is empty, so this stands for the size limit of the other process.
+            Err(CallError::Request(RequestError::Refused(Error::EmptyItem)))
+                if is_valid_elsewhere =>
+            {
+                let why = "the request exceeds the limit of the member that serves it; split it, or raise \
+                    `max_request_bytes` there";
+                Err(self.reject(RejectionKind::TooLarge, why))
+            }
+            answer => answer,
+        }
+    }
+
+    async fn request_or_forward(&self, request: Request) -> Result<Response, CallError> {
         let own = matches!(request, Request::Promote | Request::Demote);
         let Some(Forwarder(forwarder)) = self.forwarder.as_ref().filter(|_| !own) else {
             return self.request_here(request).await;
@@ -499,14 +520,17 @@ impl Handle {
         }
         let ticket = Ticket(self.number());
         let (reply, answer) = oneshot::channel();
-        let (cause, rejection) = self.engine.on_rejection.is_some().then(oneshot::channel).unzip();
+        let (cause, rejection) = self.engine.is_remote.then(oneshot::channel).unzip();
         let caller = Caller { reply, cause, has_permit };
         self.send(Call::Request { received: self.engine.clock.now(), ticket, request, caller })?;
         let mut cancel = CancelOnDrop { calls: &self.calls, ticket, ended: false };
         let answer = answer.await;
         cancel.ended = true;
         if let Some(rejection) = rejection.and_then(|mut it| it.try_recv().ok()) {
-            self.report(rejection);
+            self.report(&rejection);
+            if answer.is_err() {
+                return Err(rejection.into());
+            }
         }
         Ok(answer.map_err(|_| self.engine.ended.torn_down())??)
     }
@@ -617,6 +641,7 @@ pub(super) fn handle(queue: usize, runtime: &Arc<impl Runtime>) -> (Handle, Driv
         numbers: Arc::default(),
         clock: Clock::of(runtime),
         is_simulated: platform.is_some(),
+        is_remote: false,
         executor: platform.map_or_else(Executor::tokio, Executor),
         aborted: aborted.clone(),
         ended,

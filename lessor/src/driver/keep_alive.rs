@@ -269,6 +269,7 @@ impl<R: Runtime> Lessee<R> {
 
 pub(crate) fn may_succeed_later(error: &CallError) -> bool {
     matches!(error, CallError::Request(RequestError::Unknown | RequestError::NotPrimary { .. }))
+        || matches!(error, CallError::Rejected(why) if why.is_of_connection())
 }
 
 /// The minimum interval between renews.

@@ -12,10 +12,7 @@ use super::platform::ExecutorPlatform;
 pub use super::watch::Subscription;
 pub use super::watchers::{QUEUES, Scope, Watcher};
 use super::{Executor, Handle, Rejection, TokioRuntime};
-use crate::{Error, Request, RequestError, Response};
-
-/// The error for a call that a limit, a quota or a permission forbids. [`Error`] cannot get a new variant.
-pub const REFUSED: RequestError = RequestError::Refused(Error::EmptyItem);
+use crate::{Request, RequestError, Response};
 
 /// Takes the calls of a handle in place of a driver. Dropping it ends the handle.
 pub struct Proxy(DriverSide);
@@ -33,8 +30,9 @@ pub enum ProxyCall {
 /// The channel for the response to a request.
 pub type Responder = oneshot::Sender<Result<Response, RequestError>>;
 
-/// The channel for the cause of a failure, if the handle has a rejection handler. Send the cause before the response.
-pub type CauseSender = Option<oneshot::Sender<Rejection>>;
+/// The channel for the cause of a failure. Send the cause first. Then drop the [`Responder`] to reject the request, or
+/// respond with the error of its timeout.
+pub type CauseSender = oneshot::Sender<Rejection>;
 
 impl Proxy {
     /// A proxy and its handle, which runs on tokio unless it gets a simulated platform.
@@ -43,32 +41,29 @@ impl Proxy {
             Some(platform) => handle::handle(usize::MAX, &Arc::new(Timer(Executor(platform)))),
             None => handle::handle(usize::MAX, &Arc::new(TokioRuntime::new())),
         };
-        (Self(side), handle)
+        (Self(side), handle.remote())
     }
 
     /// The next call, until the handle is stopped, aborted or dropped. Cancel-safe.
     pub async fn recv(&mut self) -> Option<ProxyCall> {
-        loop {
-            match self.0.calls.recv().await.unwrap_or(Call::Stop) {
-                Call::Request { ticket, request, caller, .. } => {
-                    self.0.permits.add_permits(caller.has_permit.into());
-                    return Some(ProxyCall::Request(ticket.0, request, caller.reply, caller.cause));
+        match self.0.calls.recv().await.unwrap_or(Call::Stop) {
+            Call::Request { ticket, request, caller, .. } => {
+                self.0.permits.add_permits(caller.has_permit.into());
+                let cause = caller.cause.expect("a remote handle asks for the cause");
+                Some(ProxyCall::Request(ticket.0, request, caller.reply, cause))
+            }
+            Call::Watch(id, watcher) => Some(ProxyCall::Watch(id, watcher)),
+            Call::Forget(ticket) => Some(ProxyCall::Cancel(ticket.0)),
+            Call::Unwatch(id) => Some(ProxyCall::Cancel(id)),
+            Call::Subscribe { .. } | Call::Unsubscribe { .. } => {
+                unreachable!("a remote handle cannot subscribe")
+            }
+            Call::Stop => {
+                self.0.calls.close();
+                if !self.is_aborted() {
+                    self.0.end.declare(Ok(()));
                 }
-                Call::Watch(id, watcher) => return Some(ProxyCall::Watch(id, watcher)),
-                Call::Forget(ticket) => return Some(ProxyCall::Cancel(ticket.0)),
-                Call::Unwatch(id) => return Some(ProxyCall::Cancel(id)),
-                // A remote client may not subscribe, because a subscriber can hold back revokes.
-                Call::Subscribe { reply, .. } => {
-                    let _ = reply.send(Err(REFUSED));
-                }
-                Call::Unsubscribe { .. } => {}
-                Call::Stop => {
-                    self.0.calls.close();
-                    if !self.is_aborted() {
-                        self.0.end.declare(Ok(()));
-                    }
-                    return None;
-                }
+                None
             }
         }
     }
@@ -82,8 +77,8 @@ impl Proxy {
 
 impl Watcher {
     /// Fails a watch that has had no event yet.
-    pub fn fail(self, error: RequestError, cause: Rejection) {
+    pub fn fail(self, cause: Rejection) {
         // The caller may have cancelled.
-        let _ = self.failure.send((error, cause));
+        let _ = self.failure.send(cause);
     }
 }

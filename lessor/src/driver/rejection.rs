@@ -1,15 +1,16 @@
-//! The causes that a [`CallError`](super::CallError) has no variant for.
+//! Why a call has not reached the engine.
 
 use std::fmt;
 use std::sync::Arc;
 
-/// Why a call was rejected; see [`Handle::on_rejection`](super::Handle::on_rejection). Its message gives the values and
-/// the remedy.
+/// The cause in [`CallError::Rejected`](super::CallError::Rejected), which
+/// [`Handle::on_rejection`](super::Handle::on_rejection) also reports. Its message gives the values and the remedy.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{message}")]
 pub struct Rejection {
     kind: RejectionKind,
     message: String,
+    is_of_connection: bool,
 }
 
 /// The cause of a [`Rejection`].
@@ -28,7 +29,8 @@ pub enum RejectionKind {
     Certificate,
     /// The address belongs to another group or speaks another protocol.
     Incompatible,
-    /// No member is reachable, or none has served the call by its deadline. Retryable.
+    /// No member is reachable, or none has served the call by its deadline. Retryable. The call itself fails with
+    /// `NotPrimary` or `Unknown`, which say whether it may have been applied.
     Unavailable,
 }
 
@@ -36,7 +38,22 @@ impl Rejection {
     /// Creates a rejection. Only for lessor's own hosts; not a stable API.
     #[doc(hidden)]
     pub fn new(kind: RejectionKind, message: impl Into<String>) -> Self {
-        Self { kind, message: message.into() }
+        Self { kind, message: message.into(), is_of_connection: false }
+    }
+
+    /// Marks a rejection of the client's connection, as opposed to its call. Not a stable API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_connection(self) -> Self {
+        Self { is_of_connection: true, ..self }
+    }
+
+    /// Whether the client's connection was rejected. The client keeps dialling, so guards, sessions and watches treat
+    /// that as an outage. Not a stable API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_of_connection(&self) -> bool {
+        self.is_of_connection
     }
 
     /// The cause.

@@ -6,9 +6,9 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::call::Call;
 use super::watchers::{Holders, QUEUES, Scope, WatchEvent, Watcher};
-use super::{CallError, Handle, Milestone, may_succeed_later};
+use super::{CallError, Handle, Milestone, RejectionKind, may_succeed_later};
 use crate::knobs;
-use crate::{Item, LogIndex};
+use crate::{Item, LogIndex, RequestError};
 
 /// A watch reports the current holders of an item or a prefix, and then every change in log order. Like a handle, it
 /// keeps the engine running.
@@ -27,8 +27,8 @@ impl Handle {
     ///
     /// # Errors
     ///
-    /// Fails if the engine has ended. A remote client also gets `NotPrimary` after its request timeout, and `EmptyItem`
-    /// if it exceeds its [limits](Self::on_rejection).
+    /// Fails if the engine has ended. A remote client also gets `NotPrimary` after its request timeout, and
+    /// [`CallError::Rejected`] if it exceeds its limits or the members refuse its connection.
     pub async fn watch(&self, item: impl Into<Item>) -> Result<Watch, CallError> {
         self.watch_once(Scope::Item(item.into()), LogIndex(0)).await
     }
@@ -130,9 +130,13 @@ impl Subscription {
         let (failure, mut failed) = oneshot::channel();
         handle.send(Call::Watch(id, Watcher { scope, min_index, sender, failure }))?;
         let Some((_, first)) = this.recv().await else {
-            let Ok((error, cause)) = failed.try_recv() else { return Err(handle.ended().await) };
-            handle.report(cause);
-            return Err(error.into());
+            let Ok(cause) = failed.try_recv() else { return Err(handle.ended().await) };
+            handle.report(&cause);
+            return Err(if cause.kind() == RejectionKind::Unavailable {
+                RequestError::NotPrimary { leader: None }.into()
+            } else {
+                cause.into()
+            });
         };
         this.first = Some(first);
         Ok(this)

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tokio::sync::{mpsc, oneshot};
 
 use super::Rejection;
-use crate::{Change, Item, LeaseId, Lessor, LogIndex, Member, RequestError, Transaction, Write};
+use crate::{Change, Item, LeaseId, Lessor, LogIndex, Member, Transaction, Write};
 
 /// Locks and elections keep their items under this prefix. They get an ordered index, which the lessor lacks.
 pub const QUEUES: &[u8] = b"lessor.queue/";
@@ -47,7 +47,7 @@ pub struct Watcher {
     /// The channel for events, which is closed if the watcher lags.
     pub sender: mpsc::Sender<(LogIndex, WatchEvent)>,
     /// The channel for the reason, if a proxy cannot start the watch.
-    pub failure: oneshot::Sender<(RequestError, Rejection)>,
+    pub failure: oneshot::Sender<Rejection>,
 }
 
 #[derive(Default)]

@@ -1,7 +1,7 @@
 //! The caller of a request or a watch, as the router sees it.
 
-use lessor::driver::Rejection;
 use lessor::driver::proxy::{CauseSender, Responder, Watcher};
+use lessor::driver::{Rejection, RejectionKind};
 use lessor::{LogIndex, Request, RequestError, Response};
 
 pub(super) enum Caller {
@@ -19,14 +19,24 @@ impl Caller {
         });
     }
 
-    pub(super) fn fail(self, error: RequestError, why: Rejection) {
+    pub(super) fn reject(self, why: Rejection) {
         match self {
-            Self::Request(_, responder, cause) => {
+            // The caller may have cancelled. The responder must outlive the send.
+            Self::Request(_, _responder, cause) => drop(cause.send(why)),
+            Self::Watch { watcher, .. } => watcher.fail(why),
+        }
+    }
+
+    /// Fails a call at its deadline. A refused connection is the error only if the call has had no effect.
+    pub(super) fn time_out(self, error: RequestError, why: Rejection) {
+        let is_outage = why.kind() == RejectionKind::Unavailable;
+        match self {
+            Self::Request(_, responder, cause) if is_outage || error == RequestError::Unknown => {
                 // The caller may have cancelled.
-                let _ = cause.map(|cause| cause.send(why));
+                let _ = cause.send(why);
                 let _ = responder.send(Err(error));
             }
-            Self::Watch { watcher, .. } => watcher.fail(error, why),
+            caller @ (Self::Request(..) | Self::Watch { .. }) => caller.reject(why),
         }
     }
 

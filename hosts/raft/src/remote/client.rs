@@ -73,8 +73,8 @@ fn reasons(errors: &[(String, io::Error)]) -> String {
 /// only the client.
 ///
 /// Renews and reads move to a new leader unnoticed, and watches report `Lagged`. A write is never repeated: if its
-/// connection breaks, it fails with `Unknown`. `promote`, `demote` and `expired` are refused.
-/// [`Handle::on_rejection`] gives the cause of a refusal or a timeout.
+/// connection breaks, it fails with `Unknown`. `promote`, `demote` and `expired` are
+/// [rejected](lessor::driver::CallError::Rejected). [`Handle::on_rejection`] also gives the cause of a timeout.
 ///
 /// ```no_run
 /// # async fn run() -> Result<(), Box<dyn std::error::Error>> {

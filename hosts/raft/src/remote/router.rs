@@ -6,9 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use lessor::driver::proxy::{ProxyCall, REFUSED, Watcher};
+use lessor::driver::proxy::{ProxyCall, Watcher};
 use lessor::driver::{Rejection, RejectionKind};
 use lessor::{Instant, LogIndex, MemberId, Request, RequestError, Response};
+use tokio::sync::oneshot;
 use tracing::warn;
 
 use super::caller::Caller;
@@ -116,7 +117,7 @@ impl Router {
             ProxyCall::Watch(id, watcher) => {
                 if let Err(why) = self.admit(&watcher) {
                     warn!("{why}");
-                    return watcher.fail(REFUSED, why);
+                    return watcher.fail(why);
                 }
                 if watcher.min_index > LogIndex(0) {
                     self.resync.schedule(now);
@@ -140,7 +141,7 @@ impl Router {
 
     /// A link has closed, or cannot connect.
     pub(super) fn handle_failure(&mut self, link: usize, cause: Rejection) {
-        self.failures.insert(link, cause);
+        self.failures.insert(link, cause.of_connection());
         self.handle_disconnected(link);
     }
 
@@ -248,7 +249,7 @@ impl Router {
             (Caller::Request(..), Some(_)) => RequestError::Unknown,
             _ => pending.error,
         };
-        self.remove(id).expect("it is pending").caller.fail(error, self.timeout_cause());
+        self.remove(id).expect("it is pending").caller.time_out(error, self.timeout_cause());
     }
 
     /// Returns the cause of a timeout. Without a connection, a member's refusal is more informative than a member that
@@ -278,7 +279,12 @@ impl Router {
         }
         let (request, responder) = probe?;
         self.last_probe_id -= 1;
-        let call = ProxyCall::Request(self.last_probe_id, request.clone(), responder, None);
+        let call = ProxyCall::Request(
+            self.last_probe_id,
+            request.clone(),
+            responder,
+            oneshot::channel().0,
+        );
         self.handle_call(now, call);
         Some(request)
     }
@@ -380,7 +386,7 @@ impl Router {
     fn reject(&mut self, link: usize, wire_id: u64, why: Rejection) {
         warn!(%why, "a member has refused a request");
         if let Some(pending) = self.release(link, wire_id).and_then(|id| self.remove(id)) {
-            pending.caller.fail(REFUSED, why);
+            pending.caller.reject(why);
         }
     }
 

@@ -361,11 +361,28 @@ async fn request_size_limit() {
     let attach = |len| Request::Attach { id: lease(1), items: vec!["k".repeat(len).into()] };
     group.submit(attach(99)).await;
     assert_eq!(
-        handle.request(attach(100)).await.unwrap_err().refusal(),
-        Some(lessor::Error::EmptyItem)
+        crate::remote::rejection(handle.request(attach(100)).await),
+        Some(lessor::driver::RejectionKind::TooLarge)
     );
     let error = handle.check_size(&attach(100)).unwrap_err();
     assert_eq!((error.size, error.limit), (101, 100));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn size_limit_of_the_leader_is_a_rejection() {
+    let mut group = Group::prepare(2);
+    for (member, limit) in [(1, 100), (2, 1_000)] {
+        let mut config = group.config(member);
+        config.max_request_bytes = limit;
+        config.forwards = true;
+        group.open_as(member, config).await.unwrap();
+    }
+    let [leader, follower] = [0, 1].map(|at| group.handles[at].as_ref().unwrap());
+    let kind = eventually("a rejection", async || {
+        leader.promote().await.ok()?;
+        crate::remote::rejection(follower.attach(lease(1), [vec![1; 100]]).await)
+    });
+    assert_eq!(kind.await, lessor::driver::RejectionKind::TooLarge);
 }
 
 #[tokio::test(flavor = "multi_thread")]

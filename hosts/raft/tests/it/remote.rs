@@ -5,7 +5,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use lessor::concurrency::{self, Election, Mutex, Session};
-use lessor::driver::RejectionKind::{Forbidden, Limit, TooLarge, Unavailable};
+use lessor::driver::RejectionKind::{Forbidden, Incompatible, Limit, TooLarge, Unavailable};
 use lessor::driver::{CallError, Handle, RejectionKind, WatchEvent};
 use lessor::{Error, HostCommand, Item, RequestError};
 use lessor_raft::{
@@ -33,6 +33,10 @@ async fn bootstrap(members: u64) -> (Group, Vec<String>) {
 pub(crate) fn with_causes(handle: Handle) -> (Handle, mpsc::Receiver<RejectionKind>) {
     let (sender, causes) = mpsc::channel();
     (handle.on_rejection(move |cause| _ = sender.send(cause.kind())), causes)
+}
+
+pub(crate) fn rejection<T>(result: Result<T, CallError>) -> Option<RejectionKind> {
+    if let Err(CallError::Rejected(why)) = result { Some(why.kind()) } else { None }
 }
 
 async fn leader(group: &Group) -> u64 {
@@ -93,11 +97,9 @@ async fn client_cannot_administer() {
         leases.lease_of(vec![1; 1 << 20]).await.map(drop),
         leases.watch(vec![1; 5 << 10]).await.map(drop),
     ];
-    assert_eq!(refusals.map(|result| result.unwrap_err().refusal()), [Some(Error::EmptyItem); 6]);
-    assert_eq!(
-        Vec::from_iter(causes.try_iter()),
-        [Forbidden, Forbidden, Forbidden, Forbidden, TooLarge, TooLarge]
-    );
+    let kinds = [Forbidden, Forbidden, Forbidden, Forbidden, TooLarge, TooLarge];
+    assert_eq!(refusals.map(rejection), kinds.map(Some));
+    assert_eq!(Vec::from_iter(causes.try_iter()), kinds);
     assert_eq!(
         eventually("a read", async || leases.lease_of(vec![1; (1 << 20) - 1]).await.ok()).await,
         None
@@ -149,11 +151,45 @@ async fn watch_has_a_deadline_and_a_limit() {
     while let Ok(watch) = served(|| leases.watch("a")).await {
         watches.push(watch);
     }
+    assert_eq!(rejection(leases.watch("a").await), Some(Limit));
     assert_eq!(causes.try_iter().last(), Some(Limit));
     drop(watches);
     group.kill(1).await;
     let error = within("a deadline", leases.watch("a")).await.unwrap_err();
     assert_eq!((error.refusal(), causes.try_recv()), (Some(Error::NotPrimary), Ok(Unavailable)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn size_limit_of_the_member_is_a_rejection() {
+    let mut group = Group::prepare(1);
+    let address = free_address();
+    let mut config = group.config(1);
+    config.clients = Some(ClientListener::new(&address));
+    config.max_request_bytes = 100;
+    group.open_as(1, config).await.unwrap();
+    leader(&group).await;
+    let leases = connect([address]).await.unwrap();
+    assert_eq!(rejection(leases.attach(lease(1), [vec![1; 100]]).await), Some(TooLarge));
+    let empty = served(|| leases.attach(lease(1), [""])).await;
+    assert_eq!(empty.unwrap_err().refusal(), Some(Error::EmptyItem));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn client_learns_of_another_cluster() {
+    let (mut group, addresses) = bootstrap(1).await;
+    let mut remote = ClientConfig::new(&addresses);
+    remote.group = Some("leases".to_owned());
+    remote.request_timeout = Duration::from_millis(100);
+    let leases = eventually("a connection", async || connect_with(remote.clone()).await.ok()).await;
+
+    group.handles[0].take().unwrap().stop().await.unwrap();
+    let mut config = group.config(1);
+    config.group = "other".to_owned();
+    config.clients = Some(ClientListener::new(&addresses[0]));
+    group.open_as(1, config).await.unwrap();
+    let kind = eventually("a rejection", async || rejection(leases.lease_of("a").await)).await;
+    assert_eq!(kind, Incompatible);
+    eventually("a rejected watch", async || rejection(leases.watch("a").await)).await;
 }
 
 /// The only member goes back to an older copy of its store, which has the session but not its locks.

@@ -174,15 +174,14 @@ async fn client_learns_of_an_expired_certificate() {
     remote.security = clients.sign("client");
     remote.request_timeout = Duration::from_millis(100);
     let leases = eventually("a connection", async || connect_with(remote.clone()).await.ok()).await;
-    let (leases, causes) = crate::remote::with_causes(leases);
 
     config.clients.as_mut().unwrap().security =
         clients.sign_with("127.0.0.1", certificates::expire);
     group.handles[0].take().unwrap().stop().await.unwrap();
     group.open_as(1, config).await.unwrap();
     eventually("the cause", async || {
-        leases.lease_of("a").await.unwrap_err();
-        causes.try_iter().find(|kind| *kind == lessor::driver::RejectionKind::Certificate)
+        crate::remote::rejection(leases.lease_of("a").await)
+            .filter(|kind| *kind == lessor::driver::RejectionKind::Certificate)
     })
     .await;
 }

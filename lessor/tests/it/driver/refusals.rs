@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use lessor::concurrency::{Error, Mutex, Session};
-use lessor::driver::proxy::{Proxy, ProxyCall, REFUSED, Scope, Subscription, Watcher};
-use lessor::driver::{Handle, Rejection, RejectionKind};
+use lessor::driver::proxy::{Proxy, ProxyCall, Scope, Subscription, Watcher};
+use lessor::driver::{CallError, Handle, Rejection, RejectionKind};
 use lessor::{Item, Request, RequestError, Ttl};
 use tokio::time::sleep;
 
@@ -12,11 +12,15 @@ use super::concurrency::engine;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
+fn over_quota() -> CallError {
+    Rejection::new(RejectionKind::Quota, "no room").into()
+}
+
 /// Returns a handle that proxies to `engine`. The first claims get the errors in `claims`, and `Unknown` is returned
 /// after the claim is applied.
 fn remote(
     engine: &Handle,
-    claims: Vec<Option<RequestError>>,
+    claims: Vec<Option<CallError>>,
     on_watch: fn(Handle, Watcher),
 ) -> Handle {
     let (mut proxy, handle) = Proxy::new(None);
@@ -25,14 +29,15 @@ fn remote(
     tokio::spawn(async move {
         while let Some(call) = proxy.recv().await {
             match call {
-                ProxyCall::Request(_, request, responder, _) => {
+                ProxyCall::Request(_, request, responder, cause) => {
                     let error =
                         matches!(request, Request::Claim { .. }).then(|| claims.next()?).flatten();
-                    let response = match error {
-                        Some(REFUSED) => Err(REFUSED),
-                        _ => engine.request(request).await.map_err(Into::into),
-                    };
-                    let _ = responder.send(error.map_or(response, Err));
+                    if let Some(CallError::Rejected(why)) = error {
+                        let _ = cause.send(why);
+                        continue;
+                    }
+                    let response = engine.request(request).await;
+                    let _ = responder.send(error.map_or(response, Err).map_err(Into::into));
                 }
                 ProxyCall::Watch(_, watcher) => on_watch(engine.clone(), watcher),
                 ProxyCall::Cancel(_) => {}
@@ -53,7 +58,7 @@ fn relay(engine: Handle, Watcher { scope, min_index, sender, .. }: Watcher) {
 
 fn refuse_items(engine: Handle, watcher: Watcher) {
     if let Scope::Item(_) = watcher.scope {
-        watcher.fail(REFUSED, Rejection::new(RejectionKind::Limit, "no room"));
+        watcher.fail(Rejection::new(RejectionKind::Limit, "no room"));
     } else {
         relay(engine, watcher);
     }
@@ -72,7 +77,7 @@ async fn items(engine: &Handle, session: &Session) -> Vec<Item> {
 #[tokio::test(start_paused = true)]
 async fn lock_holds_without_its_ticket() {
     let engine = engine().await;
-    let (session, own) = contender(&remote(&engine, vec![None, Some(REFUSED)], relay)).await;
+    let (session, own) = contender(&remote(&engine, vec![None, Some(over_quota())], relay)).await;
     let guard = own.lock().await.unwrap();
     let (_, other) = contender(&engine).await;
     assert!(other.try_lock().await.unwrap().is_none());
@@ -99,10 +104,51 @@ async fn lock_holds_without_its_watch() {
 #[tokio::test(start_paused = true)]
 async fn refused_retry_leaves_no_item() {
     let engine = engine().await;
-    let claims = vec![Some(RequestError::Unknown), Some(REFUSED)];
+    let claims = vec![Some(RequestError::Unknown.into()), Some(over_quota())];
     let (session, mutex) = contender(&remote(&engine, claims, relay)).await;
-    assert_eq!(mutex.lock().await.unwrap_err(), Error::Call(REFUSED.into()));
+    assert_eq!(mutex.lock().await.unwrap_err(), Error::Call(over_quota()));
     assert_eq!(items(&engine, &session).await, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn forbidden_ticket_ends_the_lock() {
+    let engine = engine().await;
+    let forbidden = CallError::from(Rejection::new(RejectionKind::Forbidden, "no"));
+    let claims = vec![None, Some(forbidden.clone())];
+    let (_session, mutex) = contender(&remote(&engine, claims, relay)).await;
+    let lost = async { Ok::<_, Error>(mutex.lock().await?.lost().await) };
+    assert_eq!(lost.await.unwrap_or_else(|error| error), Error::Call(forbidden));
+}
+
+#[tokio::test(start_paused = true)]
+async fn guard_and_lock_outlast_a_refused_connection() {
+    for kind in [RejectionKind::Certificate, RejectionKind::Incompatible, RejectionKind::Limit] {
+        let engine = engine().await;
+        let (mut proxy, leases) = Proxy::new(None);
+        tokio::spawn(async move {
+            let mut calls = 0;
+            while let Some(call) = proxy.recv().await {
+                calls += 1;
+                let is_refused = calls % 3 == 1;
+                let why = Rejection::new(kind, "no").of_connection();
+                match call {
+                    ProxyCall::Request(_, _, _responder, cause) if is_refused => {
+                        drop(cause.send(why));
+                    }
+                    ProxyCall::Request(_, request, responder, _) => {
+                        drop(responder.send(engine.request(request).await.map_err(Into::into)));
+                    }
+                    ProxyCall::Watch(_, watcher) if is_refused => watcher.fail(why),
+                    ProxyCall::Watch(_, watcher) => relay(engine.clone(), watcher),
+                    ProxyCall::Cancel(_) => calls -= 1,
+                }
+            }
+        });
+        let (_session, mutex) = contender(&leases).await;
+        let guard = mutex.lock().await.unwrap();
+        sleep(MINUTE).await;
+        assert!(guard.is_valid(), "{kind:?}");
+    }
 }
 
 /// This can happen after a recovery that has lost both tickets, if the watch of the predecessor resumes first.

@@ -56,6 +56,10 @@ struct Observed {
     origin: Origin,
 }
 
+pub(super) fn over_quota() -> Rejection {
+    Rejection::new(RejectionKind::Quota, "the simulated quota is used up; retry later")
+}
+
 impl Engine for Observed {
     fn handle(&self) -> Option<Handle> {
         self.process.engine.upgrade()
@@ -66,8 +70,7 @@ impl Engine for Observed {
             observe_call(&self.caller, &request);
         }
         if self.process.refuses(self.caller.client, &request) {
-            let why = "the simulated quota is used up; retry later";
-            return Box::pin(async move { Err(Rejection::new(RejectionKind::Quota, why)) });
+            return Box::pin(async { Err(over_quota()) });
         }
         let (responder, response) = oneshot::channel();
         let call = name_of_request(&request);

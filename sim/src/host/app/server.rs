@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt as _};
 use lessor::backend::{BackendError, RedbBackend};
-use lessor::driver::proxy::{Proxy, ProxyCall, REFUSED, Responder};
+use lessor::driver::proxy::{Proxy, ProxyCall, Responder};
 use lessor::driver::simulation::{ExecutorPlatform, Task};
 use lessor::driver::{Handle, Rejection, RejectionKind, WeakHandle};
 use lessor::{Instant, MemberId, Request};
@@ -314,7 +314,7 @@ impl MemberProcess {
             let is_running = world.is_running(self.member, self.number);
             is_running.then(|| world.server_sends(self.member, client, request))
         });
-        lock(&self.responders).extend(id.map(|id| (id, responder)));
+        lock(&self.responders).extend(id.map(|id| (id, (responder, None))));
     }
 
     pub(super) fn start(self, program: MachineProgram, network: &Arc<ClientNetwork>) -> Control {
@@ -338,7 +338,7 @@ impl MemberProcess {
                 ProxyCall::Request(_, request, responder, _) => self.send(None, request, responder),
                 ProxyCall::Watch(_, watcher) => {
                     let why = "a simulated server program cannot watch items";
-                    watcher.fail(REFUSED, Rejection::new(RejectionKind::Forbidden, why));
+                    watcher.fail(Rejection::new(RejectionKind::Forbidden, why));
                 }
                 ProxyCall::Cancel(_) => {}
             }

@@ -24,9 +24,9 @@ pub(super) fn connect(process: &Process, services: Services, responders: Respond
         let running = Arc::new(Semaphore::new(0));
         while let Some(call) = proxy.recv().await {
             match call {
-                ProxyCall::Request(_, request, responder, _) => {
+                ProxyCall::Request(_, request, responder, cause) => {
                     let id = own.shared.update(|world| world.client_sends(own.client, request));
-                    lock(&responders).insert(id, responder);
+                    lock(&responders).insert(id, (responder, Some(cause)));
                 }
                 ProxyCall::Watch(_, watcher) => {
                     own.spawn_local(relay(own.clone(), services.clone(), watcher, running.clone()));

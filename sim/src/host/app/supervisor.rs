@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use lessor::MemberId;
-use lessor::driver::proxy::Responder;
+use lessor::driver::proxy::{CauseSender, Responder};
 use madsim::runtime::NodeHandle;
 
 use super::application::Run;
@@ -27,7 +27,7 @@ pub(in crate::host) struct Supervisor {
 }
 
 /// The responders of the requests in flight, by the ID that the world gave each request.
-pub(super) type Responders = Arc<Mutex<BTreeMap<u64, Responder>>>;
+pub(super) type Responders = Arc<Mutex<BTreeMap<u64, (Responder, Option<CauseSender>)>>>;
 
 impl Supervisor {
     pub(in crate::host) fn new(run: Run, is_of_user: bool) -> Self {
@@ -74,7 +74,13 @@ impl Supervisor {
             ClientTask::ReleaseCalls(client) => self.processes[&client].overtaken.notify_waiters(),
             ClientTask::Respond(id, answer) => {
                 // The caller may have cancelled or died.
-                let _ = lock(&self.responders).remove(&id).map(|responder| responder.send(answer));
+                let _ =
+                    lock(&self.responders).remove(&id).map(|(responder, _)| responder.send(answer));
+            }
+            ClientTask::RejectOverQuota(id) => {
+                if let Some((_responder, Some(cause))) = lock(&self.responders).remove(&id) {
+                    let _ = cause.send(remote::over_quota());
+                }
             }
             ClientTask::Finish => (self.run.finish)(shared),
         }

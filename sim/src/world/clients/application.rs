@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use lessor::concurrency::Error;
-use lessor::driver::proxy::REFUSED;
 use lessor::{MemberId, Request, RequestError, Response};
 
 use super::Pending;
@@ -122,10 +121,14 @@ impl World {
         id: u64,
         answer: Result<Response, RequestError>,
     ) {
+        self.plan_response(client, id, ClientDue::Respond(id, answer));
+    }
+
+    fn plan_response(&mut self, client: usize, id: u64, response: ClientDue) {
         let name = self.clients.pending.get(&id).map(|pending| pending.name);
         let delay = name.map_or(Duration::ZERO, |name| self.response_delay(client, name));
         let latency = self.clients[client].latency(self.run.now());
-        self.plan_client(delay + latency, ClientDue::Respond(id, answer));
+        self.plan_client(delay + latency, response);
     }
 
     /// Returns how long a fault delays a response to a client that has no simulated connection.
@@ -183,13 +186,21 @@ impl World {
             ClientDue::Arrive { client, id, request } => match self.client_member(client) {
                 None => self.client_answered(client, id, NO_LEADER),
                 Some(_) if self.quota_refuses(client, &request) => {
-                    self.client_answered(client, id, Err(REFUSED));
+                    self.plan_response(client, id, ClientDue::RejectOverQuota(id));
                 }
                 member => self.send_request(Caller::Client(client, id), member, request, false),
             },
             // The member has stopped, not the client.
             ClientDue::Respond(id, Err(RequestError::Stopped)) => self.respond(id, NO_LEADER),
             ClientDue::Respond(id, answer) => self.respond(id, answer),
+            ClientDue::RejectOverQuota(id) => {
+                if let Some(Pending { client, member, .. }) = self.clients.pending.remove(&id) {
+                    if self.clients[client].member() == member {
+                        self.clients[client].served();
+                    }
+                    self.push_task(ClientTask::RejectOverQuota(id));
+                }
+            }
             ClientDue::Finish => self.push_task(ClientTask::Finish),
         }
     }

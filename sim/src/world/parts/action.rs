@@ -106,6 +106,7 @@ pub(crate) enum ClientTask {
     /// Lets the client's held calls reach the resource.
     ReleaseCalls(usize),
     Respond(u64, Result<Response, RequestError>),
+    RejectOverQuota(u64),
     /// Checks what must hold at the end.
     Finish,
 }

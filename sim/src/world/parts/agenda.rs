@@ -79,6 +79,8 @@ pub(crate) enum ClientDue {
     },
     /// A response or a timeout reaches the client. The first one counts.
     Respond(u64, Result<Response, RequestError>),
+    /// The quota's rejection reaches the client, unless its timeout came first.
+    RejectOverQuota(u64),
     Finish,
 }
 

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
 use lessor::concurrency::{self, Election, Mutex, Session};
-use lessor::driver::RejectionKind;
-use lessor::{Error, HostCommand, LeaseOrder, RequestId, Ttl};
+use lessor::driver::{CallError, RejectionKind};
+use lessor::{HostCommand, LeaseOrder, RequestId, Ttl};
 use lessor_raft::connect;
 use test_support::ports::free_address;
 use test_support::timing;
@@ -15,6 +15,10 @@ use tonic::Code;
 use crate::process::{Server, command, eventually, within};
 
 const DAY: Ttl = Ttl::from_secs(86_400);
+
+fn rejection(error: CallError) -> Option<RejectionKind> {
+    if let CallError::Rejected(why) = error { Some(why.kind()) } else { None }
+}
 
 #[tokio::test]
 async fn items_count_towards_the_quota() {
@@ -31,14 +35,9 @@ async fn items_count_towards_the_quota() {
     }
     for _ in 0..2 {
         let refused = timing::eventually("a refusal", async || {
-            leases
-                .claim(id, item(3))
-                .await
-                .unwrap_err()
-                .refusal()
-                .filter(|it| *it != Error::NotPrimary)
+            rejection(leases.claim(id, item(3)).await.unwrap_err())
         });
-        assert_eq!(refused.await, Error::EmptyItem);
+        assert_eq!(refused.await, RejectionKind::Quota);
         assert_eq!(
             server.client.put("k", vec![0; 400_000], 0).await.unwrap_err().code(),
             Code::ResourceExhausted
@@ -90,9 +89,9 @@ async fn server_protects_its_own_state() {
     let server = Server::start(&format!("--listen-native-url http://{address}")).await;
     let leases = connect([&address]).await.unwrap();
     let garbage = HostCommand { payload: vec![0xff], ..HostCommand::default() };
-    assert_eq!(leases.host(garbage).await.unwrap_err().refusal(), Some(Error::EmptyItem));
+    assert_eq!(rejection(leases.host(garbage).await.unwrap_err()), Some(RejectionKind::Forbidden));
     let hidden = RequestId(u64::from_be_bytes(*b"readindx")).lease();
-    assert_eq!(leases.revoke(hidden).await.unwrap_err().refusal(), Some(Error::EmptyItem));
+    assert_eq!(rejection(leases.revoke(hidden).await.unwrap_err()), Some(RejectionKind::Forbidden));
     let id = server.client.grant(86_400).await.unwrap();
     for limit in [1, 5] {
         let listed = leases.leases(LeaseOrder::Id, None, limit).await.unwrap();

@@ -5,13 +5,13 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use lessor::driver::proxy::REFUSED;
-use lessor::driver::{Handle, RejectionKind};
+use lessor::driver::{CallError, Handle, RejectionKind};
 use lessor::{HostCommand, Item, LeaseId, LeaseOrder, Request, RequestError, RequestId, Ttl};
 use test_support::fuzz::Case;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
+use super::cluster::OVER_LIMIT;
 use crate::remote::server::Outcome;
 
 /// How late a timer may fire.
@@ -42,7 +42,13 @@ impl Call {
         let client = client.clone().on_rejection(move |cause| sender.send(cause.kind()).unwrap());
         let sent = request.clone();
         let task = tokio::spawn(async move {
-            (client.request(sent).await.map_err(Into::into), Instant::now())
+            let outcome = match client.request(sent).await {
+                Err(CallError::Rejected(why)) if why.kind() == RejectionKind::Limit => {
+                    Err(OVER_LIMIT)
+                }
+                result => result.map_err(Into::into),
+            };
+            (outcome, Instant::now())
         });
         Self {
             id: call_id(&request).unwrap(),
@@ -90,7 +96,7 @@ impl Call {
                 describe(&outcome)
             );
         };
-        if outcome == Err(REFUSED) {
+        if outcome == Err(OVER_LIMIT) {
             let causes = Vec::from_iter(self.causes.try_iter());
             assert!(
                 causes == [RejectionKind::Limit],
@@ -161,7 +167,7 @@ pub(super) fn is_write(request: &Request) -> bool {
 pub(super) fn describe(outcome: &Outcome) -> String {
     match outcome {
         Ok(response) => format!("{response:?}"),
-        Err(REFUSED) => "a rejection".to_owned(),
+        Err(OVER_LIMIT) => "a rejection".to_owned(),
         Err(error) => format!("the error \"{error}\""),
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, StreamExt as _};
-use lessor::driver::proxy::{Proxy, ProxyCall, REFUSED, Responder, Scope, Watcher};
+use lessor::driver::proxy::{Proxy, ProxyCall, Responder, Scope, Watcher};
 use lessor::driver::{Handle, Rejection, RejectionKind, WatchEvent};
 use lessor::{
     Error, Item, LeaseId, LogIndex, MemberId, Request, RequestError, Response, Term, Ttl,
@@ -84,7 +84,10 @@ impl Fate {
     }
 }
 
-/// An engine that turns [`REFUSED`] into a rejection, as a listener's policy gives one.
+/// Stands for a rejection by a limit in an [`Outcome`].
+pub(super) const OVER_LIMIT: RequestError = RequestError::Refused(Error::TtlTooLarge);
+
+/// An engine that turns [`OVER_LIMIT`] into a rejection, as a listener's policy gives one.
 struct Limited(Handle);
 
 impl Engine for Limited {
@@ -95,7 +98,7 @@ impl Engine for Limited {
     fn request(&self, request: Request) -> BoxFuture<'_, Result<Outcome, Rejection>> {
         Box::pin(async move {
             match self.0.request(request).await.map_err(Into::into) {
-                Err(REFUSED) => Err(Rejection::new(RejectionKind::Limit, "over the limit")),
+                Err(OVER_LIMIT) => Err(Rejection::new(RejectionKind::Limit, "over the limit")),
                 outcome => Ok(outcome),
             }
         })
@@ -177,7 +180,7 @@ impl Cluster {
             Fate::NotPrimary => Err(RequestError::NotPrimary { leader: Some(id_of(self.leader)) }),
             Fate::Stopped => Err(RequestError::Stopped),
             Fate::NotFound => Err(RequestError::Refused(Error::LeaseNotFound)),
-            Fate::OverLimit => Err(REFUSED),
+            Fate::OverLimit => Err(OVER_LIMIT),
         };
         if let Some(id) = call_id(&request) {
             // `Stopped` would tell the caller that its own client has ended.

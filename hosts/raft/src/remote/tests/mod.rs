@@ -45,7 +45,10 @@ fn router() -> Router {
 
 fn request(router: &mut Router, id: u64, request: Request) -> oneshot::Receiver<Outcome> {
     let (responder, response) = oneshot::channel();
-    router.handle_call(Instant::ZERO, ProxyCall::Request(id, request, responder, None));
+    router.handle_call(
+        Instant::ZERO,
+        ProxyCall::Request(id, request, responder, oneshot::channel().0),
+    );
     response
 }
 

@@ -3,8 +3,8 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use lessor::driver::proxy::{Proxy, REFUSED};
-use lessor::driver::{CallError, Handle, RejectionKind};
+use lessor::driver::proxy::Proxy;
+use lessor::driver::{CallError, Handle, Rejection, RejectionKind};
 use lessor::{Error, Item, Request, RequestError, RequestId, Ttl};
 use lessor_spec::words;
 
@@ -133,7 +133,8 @@ pub(super) async fn oversized(Client { shared, handle, name, .. }: Client) {
     let handle = handle.with_max_request_bytes(3).on_rejection(move |it| drop(seen.set(it)));
     let fits = handle.check_size(&Request::LeaseOf { item: Item::from("ab") });
     expect_eq("the check of a request at the size limit", &Ok(()), &fits);
-    expect_eq("an oversized request", &Err(REFUSED.into()), &handle.lease_of("abc").await);
+    let error = handle.lease_of("abc").await.err();
+    expect_eq("an oversized request", &cause.get().cloned().map(CallError::Rejected), &error);
     let cause = cause.get().map(|it| (it.kind(), it.is_retryable()));
     let expected = Some((RejectionKind::TooLarge, false));
     expect_eq("the cause of a rejection, and whether it is retryable", &expected, &cause);
@@ -145,13 +146,18 @@ pub(super) async fn forbidden(Client { shared, name, .. }: Client) {
     let (mut proxy, handle) = Proxy::new(Some(Arc::new(Stepped::new(&shared))));
     let cause = Arc::new(OnceLock::new());
     let seen = cause.clone();
-    let handle = handle.on_rejection(move |it| _ = seen.set(it.kind()));
+    let handle = handle.on_rejection(move |it| _ = seen.set(it));
     let aborts = shared.lock().one_in(2);
     shared.spawn(async move {
         assert!(proxy.recv().await.is_none(), "expected no call for the server, but got one");
     });
-    expect_eq("a remote subscription", &Some(REFUSED.into()), &handle.expired().await.err());
-    expect_eq("the cause of a rejection", &Some(&RejectionKind::Forbidden), &cause.get());
+    let error = handle.expired().await.err();
+    expect_eq("a remote subscription", &cause.get().cloned().map(CallError::Rejected), &error);
+    expect_eq(
+        "the cause of a rejection",
+        &Some(RejectionKind::Forbidden),
+        &cause.get().map(Rejection::kind),
+    );
     if aborts {
         handle.abort();
     }

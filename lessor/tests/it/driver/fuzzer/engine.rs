@@ -55,7 +55,7 @@ impl Engine {
         match error {
             CallError::Failed(error) => self.may_fail_with(error),
             CallError::Request(RequestError::Stopped) => self.is_stopping || self.is_aborted,
-            CallError::Request(_) | CallError::Unattended => false,
+            CallError::Request(_) | CallError::Rejected(_) | CallError::Unattended => false,
         }
     }
 

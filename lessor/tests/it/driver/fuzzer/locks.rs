@@ -3,7 +3,7 @@
 use std::sync::{Arc, Weak};
 
 use lessor::concurrency::{Election, Error, Leader, Mutex, MutexGuard, Session};
-use lessor::driver::proxy::REFUSED;
+use lessor::driver::CallError;
 use lessor::{Item, LeaseId, LogIndex, Request};
 
 use super::engine::expect_running;
@@ -200,7 +200,7 @@ impl User {
         };
         if let Err(reason) = shared.checking(guard.run(turn.notified()), rule).await {
             assert!(
-                reason != Error::Call(REFUSED.into()),
+                !matches!(reason, Error::Call(CallError::Rejected(_))),
                 "expected {name} to keep its lock despite a rejection, but it has lost it"
             );
             self.accept::<()>(Err(reason));
@@ -305,7 +305,7 @@ impl User {
             world.say(format_args!("  {name} is told: {error}"));
             let is_explained = if matches!(error, Error::SessionLost(_) | Error::SessionClosed) {
                 !self.session.is_valid()
-            } else if *error == Error::Call(REFUSED.into()) {
+            } else if matches!(error, Error::Call(CallError::Rejected(_))) {
                 world.network.rejections > self.rejections
             } else {
                 *error == Error::LockLost && !self.has_lease(world) || has_ended(world, error)

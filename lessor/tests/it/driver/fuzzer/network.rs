@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
-use lessor::driver::proxy::{Proxy, ProxyCall, REFUSED, Subscription, Watcher};
+use lessor::driver::proxy::{Proxy, ProxyCall, Subscription, Watcher};
 use lessor::driver::{Forward, Forwarded, Handle, Rejection, RejectionKind};
 use lessor::{Checkpoint, Command, LeaseId, MemberId, Request, RequestError};
 
@@ -115,11 +115,11 @@ async fn run_server(shared: Shared, mut proxy: Proxy, handle: Handle) {
             rejects
         };
         match call {
-            ProxyCall::Request(_, Request::Claim { .. }, reply, _)
+            ProxyCall::Request(_, Request::Claim { .. }, _reply, cause)
                 if rejects(Fault::ClaimQuota) =>
             {
                 shared.lock().say("  the quota rejects a claim");
-                drop(reply.send(Err(REFUSED)));
+                drop(cause.send(Rejection::new(RejectionKind::Quota, "no room")));
             }
             ProxyCall::Request(id, request, reply, _) => {
                 let serve = async move {
@@ -129,12 +129,12 @@ async fn run_server(shared: Shared, mut proxy: Proxy, handle: Handle) {
             }
             ProxyCall::Watch(_, watcher) if rejects(Fault::WatchLimit) => {
                 shared.lock().say("  the limit rejects a watch");
-                watcher.fail(REFUSED, Rejection::new(RejectionKind::Limit, "too many watches"));
+                watcher.fail(Rejection::new(RejectionKind::Limit, "too many watches"));
             }
             ProxyCall::Watch(_, watcher) if rejects(Fault::LossyNetwork) => {
                 let cause = Rejection::new(RejectionKind::Unavailable, "no member responds");
                 assert!(cause.is_retryable(), "expected an outage to be retryable, but it is not");
-                watcher.fail(RequestError::NotPrimary { leader: None }, cause);
+                watcher.fail(cause);
             }
             ProxyCall::Watch(id, watcher) => {
                 tasks.insert(id, shared.spawn(relay(handle, watcher)));

@@ -117,6 +117,9 @@ impl Worker {
                 Err(CallError::Request(Unknown | NotPrimary { .. })) => {
                     self.handle.executor().sleep(RETRY_DELAY).await;
                 }
+                Err(CallError::Rejected(why)) if why.is_of_connection() => {
+                    self.handle.executor().sleep(RETRY_DELAY).await;
+                }
                 result => return Ok(result?),
             }
         }

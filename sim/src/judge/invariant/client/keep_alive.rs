@@ -289,7 +289,8 @@ impl GuardModel {
     /// Checks the reason given for a loss.
     fn check_reason(&self, scene: &Scene<'_>, id: LeaseId, why: &CallError) -> Result<(), Finding> {
         let wrong = match why {
-            CallError::Request(RequestError::Unknown | RequestError::NotPrimary { .. }) => {
+            CallError::Request(RequestError::Unknown | RequestError::NotPrimary { .. })
+            | CallError::Rejected(_) => {
                 let clock = self.clock.read(scene.now);
                 // The guard may not have seen the latest response yet.
                 let is_received = self

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use lessor::concurrency::Error;
+use lessor::driver::{CallError, RejectionKind};
 use lessor::{LogIndex, Ttl};
 
 use super::{Active, Calls, Rule, fail};
@@ -93,7 +94,7 @@ fn missing_cause(calls: &Calls, call: &Active, error: &Error) -> Option<&'static
         Error::Call(cause) if cause.refusal() == Some(lessor::Error::TtlTooLarge) => {
             (exceeded_limit(method) == Some(Limit::Ttl), VALID)
         }
-        Error::Call(cause) if cause.refusal() == Some(lessor::Error::EmptyItem) => {
+        Error::Call(CallError::Rejected(why)) if why.kind() == RejectionKind::Quota => {
             match call.acquired {
                 Some(_) => (false, "it to keep the lock that it was granted, also at a full quota"),
                 None => (call.is_over_quota, "no refusal, since no quota has refused its requests"),

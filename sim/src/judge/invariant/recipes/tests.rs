@@ -377,7 +377,8 @@ fn early_lag_needs_a_snapshot() {
 fn quota_fails_only_a_waiting_call() {
     let mut run = Run::<JustifiedResults>::new();
     let queue = Queue { is_election: false, name: "x".into() };
-    let error = Error::Call(lessor::driver::proxy::REFUSED.into());
+    let quota = lessor::driver::Rejection::new(lessor::driver::RejectionKind::Quota, "");
+    let error = Error::Call(quota.into());
     let call = run.begin(1, Method::Lock(queue));
     assert!(run.returns(call, &Failed(&error)));
     let items = vec!["lessor.queue/lock/1:x/arrival/1.0".into()];

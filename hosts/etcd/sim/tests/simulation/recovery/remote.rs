@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use lessor::Ttl;
-use lessor::driver::proxy::REFUSED;
 use lessor::driver::{CallError, Handle, Watch, WatchEvent};
 use lessor_raft::ClientConfig;
 use lessor_raft::knobs::refusing::CLIENT_WATCHES;
@@ -65,7 +64,7 @@ impl RemoteClient {
         let mut others = Vec::new();
         while others.len() < limit.min(8) {
             let watch = self.handle.watch(ITEM).await;
-            let is_refused = matches!(watch, Err(CallError::Request(REFUSED)));
+            let is_refused = matches!(watch, Err(CallError::Rejected(_)));
             if is_refused != (others.len() + 1 == limit) {
                 let what = format!(
                     "watch {} of a remote client that may have {limit} gets {:?}",

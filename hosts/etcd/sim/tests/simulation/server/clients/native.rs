@@ -6,7 +6,6 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use futures_util::future::BoxFuture;
-use lessor::driver::proxy::REFUSED;
 use lessor::driver::{CallError, Handle};
 use lessor::{HostCommand, LeaseId, LeaseOrder, RequestId, Ttl};
 use lessor_raft::ClientConfig;
@@ -158,7 +157,7 @@ async fn list(connection: &Connection<'_>, handle: &Handle) -> Option<()> {
 }
 
 fn is_refusal(error: &CallError) -> bool {
-    matches!(error, CallError::Request(REFUSED))
+    matches!(error, CallError::Rejected(why) if !why.is_of_connection())
 }
 
 fn has_reached_engine(error: &CallError) -> bool {
