@@ -89,7 +89,7 @@ impl Admin {
     ///
     /// # Errors
     ///
-    /// The member does not respond. Release 0.1.1 and earlier ones [refuse](crate::Refusal::is_other_protocol) the
+    /// The member does not respond. Release 0.1.1 and earlier ones [refuse](crate::RefusalKind::OtherProtocol) the
     /// call.
     pub async fn roster_at(security: &Security, group: &str, address: &str) -> io::Result<Roster> {
         Self::new(security, group, MemberId(0), address).roster().await

@@ -8,7 +8,7 @@ use lessor::driver::{DriverError, LogError};
 use lessor::{LogIndex, MemberId};
 
 use crate::advice::{Advice, Diagnosis, Reader};
-use crate::bar::{Bar, Cause};
+use crate::bar::{Bar, BarCause};
 
 /// Why a member cannot be opened.
 #[derive(Debug, thiserror::Error)]
@@ -102,7 +102,7 @@ pub enum RaftError {
     /// This member was bootstrapped with a different list of members than the named peer.
     GroupMismatch(MemberId),
     /// An earlier run barred the store from its group, for this reason. [`resume`](crate::resume) lifts most bars.
-    Barred(String),
+    Barred(Bar),
     /// The store is that of a different member.
     WrongMember {
         /// The member that wrote the store.
@@ -171,8 +171,7 @@ impl From<&RaftError> for Diagnosis {
             | RaftError::Superseded(_)
             | RaftError::StillServing(_)
             | RaftError::StoreLost(_) => error.to_bar().diagnosis(),
-            // The text is a whole message. `Recovery::diagnose_bar` has its values.
-            RaftError::Barred(_) => diagnosis,
+            RaftError::Barred(bar) => bar.diagnosis(),
             RaftError::JournalNotRead => {
                 reconfigure("open it with `lessor_raft::open`, and stop it once")
             }
@@ -281,7 +280,7 @@ impl RaftError {
             Self::GroupMismatch(peer) => format!(
                 "member {peer} was bootstrapped with a different list of members, from a different backup or with a different --min-revision"
             ),
-            Self::Barred(message) => message.clone(),
+            Self::Barred(bar) => bar.condition.clone(),
             Self::WrongMember { stored, configured } => {
                 format!("the store belongs to member {stored}, not {configured}")
             }
@@ -311,18 +310,14 @@ impl RaftError {
     #[expect(clippy::wildcard_enum_match_arm, reason = "no other error has advice for a bar")]
     pub(crate) fn to_bar(&self) -> Bar {
         let cause = match self {
-            Self::Truncated { .. } => Cause::Truncated,
-            Self::StoreMismatch { .. } => Cause::StoreMismatch,
-            Self::StoreLost(_) => Cause::StoreLost,
-            Self::Superseded(_) => Cause::Superseded,
-            Self::StillServing(_) => Cause::StillServing,
-            _ => Cause::Other,
+            Self::Truncated { .. } => BarCause::Truncated,
+            Self::StoreMismatch { .. } => BarCause::StoreMismatch,
+            Self::StoreLost(_) => BarCause::StoreLost,
+            Self::Superseded(_) => BarCause::Superseded,
+            Self::StillServing(_) => BarCause::StillServing,
+            _ => BarCause::Other,
         };
         Bar { cause, condition: self.condition() }
-    }
-
-    pub(crate) fn barred(bar: &Bar, store: Option<&Path>) -> Self {
-        Self::Barred(bar.diagnosis().render(Reader::Any(store)))
     }
 
     pub(crate) fn storage(error: redb::Error) -> Self {

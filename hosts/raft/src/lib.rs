@@ -56,6 +56,7 @@ mod storage;
 mod transport;
 
 pub use self::admin::{Admin, AdminError, status};
+pub use self::bar::{Bar, BarCause};
 pub use self::config::{Config, Settings};
 pub use self::error::{OpenError, RaftError, Remedy};
 pub use self::group::{Group, GroupError, GroupMember, MemberState, Status};
@@ -69,7 +70,7 @@ pub use self::remote::client::{ClientConfig, ConnectError, connect, connect_with
 pub use self::remote::listener::ClientListener;
 pub use self::roster::{Roster, RosterEntry, is_replacement_id, member_id};
 pub use self::transport::Transport;
-pub use self::transport::handshake::{Refusal, Security};
+pub use self::transport::handshake::{Refusal, RefusalKind, Security};
 #[cfg(feature = "tls")]
 pub use self::transport::pem::TlsError;
 pub use self::transport::tcp::Tcp;

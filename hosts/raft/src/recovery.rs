@@ -12,7 +12,6 @@ use lessor::{
 };
 use redb::Database;
 
-use crate::advice::Diagnosis;
 use crate::bar::Bar;
 use crate::config::DEFAULT_CACHE_BYTES;
 use crate::peer::SavedLog;
@@ -236,12 +235,6 @@ impl Recovery {
     pub fn resume(&self, path: &Path, was_rehearsal: bool) -> Result<bool, OpenError> {
         let database = open_existing(&*self.files, path)?.database();
         disk::lift_bar(&database, was_rehearsal).map_err(failed(path))
-    }
-
-    /// Returns why a store is barred and what to do about it, or `None` if it has no bar.
-    pub fn diagnose_bar(&self, path: &Path) -> Result<Option<Diagnosis>, OpenError> {
-        let bar = disk::saved_bar(&open_existing(&*self.files, path)?.database());
-        Ok(bar.map_err(failed(path))?.as_ref().map(Bar::diagnosis))
     }
 
     /// The applied index of a store, and its log if it is in a group.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::future::{join, join_all};
 use lessor::MemberId;
 use lessor_raft::machine::{Platform as _, Stream};
-use lessor_raft::{AdminError, GroupError, MemberState, Refusal};
+use lessor_raft::{AdminError, GroupError, MemberState, Refusal, RefusalKind};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::operator::{GROUP, Operator};
@@ -67,7 +67,7 @@ impl Operator {
             AdminCall::WrongGroup => return self.request_status(at, "other", at).await,
             AdminCall::ReadRefusal => {
                 let error = self.admin_of(at, "other", at).status().await.err().ok_or(None)?;
-                let names_group = |it: &Refusal| it.is_other_group() && !it.is_other_protocol();
+                let names_group = |it: &Refusal| it.kind() == RefusalKind::OtherGroup;
                 return Refusal::of(&error).is_some_and(names_group).then_some(()).ok_or(None);
             }
             AdminCall::WrongMember => return self.request_status(at, GROUP, UNKNOWN).await,

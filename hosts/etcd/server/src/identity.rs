@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use lessor::driver::DriverError;
 use lessor::{LogIndex, MemberId};
 use lessor_raft::machine::{Advice, Diagnosis, Recovery};
-use lessor_raft::{OpenError, RaftError, Refusal, Roster, is_replacement_id};
+use lessor_raft::{OpenError, RaftError, Refusal, RefusalKind, Roster, is_replacement_id};
 use tracing::{info, warn};
 
 use crate::config::Config;
@@ -138,8 +138,10 @@ async fn discover(config: &mut Config) -> Result<MemberId, Failure> {
             break (roster.clone(), replies);
         }
         let errors = Vec::from_iter(replies.values().filter_map(|reply| reply.as_ref().err()));
-        let is_older_release =
-            errors.iter().filter_map(|it| Refusal::of(it)).any(Refusal::is_other_protocol);
+        let is_older_release = errors
+            .iter()
+            .filter_map(|it| Refusal::of(it))
+            .any(|it| it.kind() == RefusalKind::OtherProtocol);
         if !raft.joins || replies.is_empty() || is_older_release {
             return Ok(first);
         }
@@ -224,7 +226,7 @@ fn choose(roster: &Roster, first: MemberId, address: &str) -> Result<MemberId, M
 }
 
 fn other_token(error: &io::Error) -> Option<&Refusal> {
-    Refusal::of(error).filter(|refusal| refusal.is_other_group())
+    Refusal::of(error).filter(|refusal| refusal.kind() == RefusalKind::OtherGroup)
 }
 
 fn wrong_token(config: &Config, refusal: &Refusal) -> Failure {

@@ -1,9 +1,8 @@
 //! The advice for the libraries' errors, in the server's terms.
 
-use lessor::LogIndex;
 use lessor::backend::BackendError;
 use lessor::driver::{DriverError, LogError};
-use lessor_raft::machine::{Advice, Diagnosis, Recovery};
+use lessor_raft::machine::{Advice, Diagnosis};
 use lessor_raft::{OpenError, RaftError, Remedy};
 
 use crate::Failure;
@@ -12,9 +11,7 @@ use crate::config::Config;
 #[expect(clippy::wildcard_enum_match_arm, reason = "the enum is non-exhaustive")]
 pub(crate) fn of_open(error: &OpenError, config: &Config) -> Failure {
     let diagnosis = match error {
-        OpenError::Log { path, error } => {
-            of_bar(error, config).unwrap_or_else(|| of_log(error)).in_file(path)
-        }
+        OpenError::Log { path, error } => of_log(error).in_file(path),
         OpenError::Engine(error) => of_driver(error),
         OpenError::Backend(cause) => of_backend(cause, error.remedy()),
         // These are about addresses and certificates, and their messages suit any program.
@@ -25,13 +22,6 @@ pub(crate) fn of_open(error: &OpenError, config: &Config) -> Failure {
 
 pub(crate) fn of_exit(error: &DriverError, config: &Config) -> Failure {
     Failure::new(&of_driver(error), &config.raft.path)
-}
-
-/// [`RaftError::Barred`] has only a message, so the cause comes from the store.
-fn of_bar(error: &LogError, config: &Config) -> Option<Diagnosis> {
-    let RaftError::Barred(_) = error.downcast_ref()? else { return None };
-    let recovery = Recovery { files: config.platform.files(), ..Recovery::new(LogIndex(0)) };
-    recovery.diagnose_bar(&config.raft.path).ok()?
 }
 
 fn of_driver(error: &DriverError) -> Diagnosis {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use lessor::MemberId;
-use lessor_raft::{Admin, AdminError, GroupError, Refusal, Roster, Security, Tls};
+use lessor_raft::{Admin, AdminError, GroupError, Refusal, RefusalKind, Roster, Security, Tls};
 use tokio::time::{sleep, timeout};
 
 use crate::Failure;
@@ -139,7 +139,8 @@ impl Group {
             if let Some((_, address, _)) = listed {
                 match admin.register(id, address).await {
                     Err(AdminError::Connection(error))
-                        if Refusal::of(&error).is_some_and(Refusal::is_other_protocol) => {}
+                        if Refusal::of(&error)
+                            .is_some_and(|it| it.kind() == RefusalKind::OtherProtocol) => {}
                     registered => registered?,
                 }
             }

@@ -73,10 +73,10 @@ pub(crate) fn as_json(found: &[Found]) -> Value {
 }
 
 pub(crate) fn store_as_text(LogIndex(applied): LogIndex, log: Option<&SavedLog>) -> String {
-    let Some(SavedLog { member, is_barred, last: (term, LogIndex(index)), .. }) = log else {
+    let Some(SavedLog { member, bar, last: (term, LogIndex(index)), .. }) = log else {
         return format!("in no group, applied {applied}");
     };
-    let barred = if *is_barred { ", barred" } else { "" };
+    let barred = if bar.is_some() { ", barred" } else { "" };
     format!("member {member}, applied {applied}, last-term {term}, last-index {index}{barred}")
 }
 
@@ -86,6 +86,6 @@ pub(crate) fn store_as_json(applied: LogIndex, log: Option<&SavedLog>) -> Value 
         "applied": applied,
         "last_term": log.map(|log| log.last.0),
         "last_index": log.map(|log| log.last.1),
-        "barred": log.is_some_and(|log| log.is_barred),
+        "barred": log.is_some_and(|log| log.bar.is_some()),
     })
 }

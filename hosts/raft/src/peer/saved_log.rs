@@ -8,18 +8,18 @@ use raft::eraftpb::{ConfChange, ConfChangeType, EntryType};
 use redb::Database;
 
 use super::bootstrap::reconcile;
-use crate::RaftError;
 use crate::codec::decode_entry;
 use crate::storage::disk::{self, Batch};
 use crate::storage::journal_file::JournalFile;
+use crate::{Bar, RaftError};
 
 /// The Raft log of a store and its journal.
 #[derive(Debug)]
 pub struct SavedLog {
     /// The member that wrote the log.
     pub member: MemberId,
-    /// Whether the store is barred, so that the member refuses to start.
-    pub is_barred: bool,
+    /// Why the member refuses to start, if it does.
+    pub bar: Option<Bar>,
     /// The entries up to this one are compacted.
     pub base: LogIndex,
     /// The entries after `base`.
@@ -56,7 +56,7 @@ impl SavedLog {
         }
         Ok(Some(Self {
             member: saved.member,
-            is_barred: saved.refused.is_some(),
+            bar: saved.refused,
             base: LogIndex(saved.base.0),
             entries: saved.entries.iter().map(decode_entry).collect::<Result<_, _>>()?,
             last: (Term(term), LogIndex(index)),

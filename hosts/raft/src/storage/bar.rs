@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::row::Row;
 use crate::RaftError;
 use crate::advice::Reader;
-use crate::bar::{Bar, Cause};
+use crate::bar::{Bar, BarCause};
 use crate::codec::to_postcard;
 
 const CODE: Row = Row { table: "bar", format: 1 };
@@ -16,7 +16,7 @@ const HALF_LEFT: &str = "the store has half left its group; repeat that operatio
 /// Stored in this layout.
 #[derive(Serialize, Deserialize)]
 struct Code {
-    cause: Cause,
+    cause: BarCause,
     condition: String,
     /// The text that the code belongs to. An earlier release leaves the code behind when it resumes the store, and may
     /// then bar it for another cause.
@@ -25,7 +25,7 @@ struct Code {
 
 /// Returns the text and the code.
 pub(super) fn encode(bar: &Bar) -> (String, Vec<u8>) {
-    let text = if bar.cause == Cause::HalfLeft {
+    let text = if bar.cause == BarCause::HalfLeft {
         HALF_LEFT.to_owned()
     } else {
         bar.diagnosis().render(Reader::Any(None))
@@ -48,25 +48,28 @@ fn decode_released(text: &str) -> Bar {
     let condition = condition.trim_start_matches("this member was removed: ");
     let is_of_0_1_5 = text.ends_with("resume` on this store");
     let causes = [
-        ("has half left its group", Cause::HalfLeft),
-        ("but its log ends at", Cause::Truncated),
-        ("store ID mismatch", Cause::StoreMismatch),
-        ("has lost its store: member", Cause::StoreLost),
-        ("by a recovered one", Cause::Superseded),
-        ("still serves", if is_of_0_1_5 { Cause::StillServing } else { Cause::Diverged }),
+        ("has half left its group", BarCause::HalfLeft),
+        ("but its log ends at", BarCause::Truncated),
+        ("store ID mismatch", BarCause::StoreMismatch),
+        ("has lost its store: member", BarCause::StoreLost),
+        ("by a recovered one", BarCause::Superseded),
+        ("still serves", if is_of_0_1_5 { BarCause::StillServing } else { BarCause::Diverged }),
     ];
     let found = causes.into_iter().find(|(words, _)| condition.contains(words));
-    Bar { cause: found.map_or(Cause::Other, |(_, cause)| cause), condition: condition.to_owned() }
+    Bar {
+        cause: found.map_or(BarCause::Other, |(_, cause)| cause),
+        condition: condition.to_owned(),
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Cause::*;
+    use super::BarCause::*;
     use super::*;
 
     const FORMAT_1: &[u8] = include_bytes!("../../tests/fixtures/bar-1");
     /// In the order of their stored numbers.
-    const CAUSES: [Cause; 8] =
+    const CAUSES: [BarCause; 8] =
         [Other, HalfLeft, Truncated, StoreMismatch, StoreLost, Superseded, StillServing, Diverged];
 
     /// Each text that a release has stored, after the name of its cause.

@@ -30,7 +30,7 @@ use super::journal_file::JournalFile;
 use super::origin::Origin;
 use super::stakes::Stakes;
 use crate::RaftError;
-use crate::bar::{Bar, Cause};
+use crate::bar::{Bar, BarCause};
 use crate::codec::{to_postcard, to_protobuf};
 use crate::directory::Directory;
 use crate::identity::Stores;
@@ -185,10 +185,6 @@ pub(crate) fn bar(database: &Database, bar: &Bar) -> Result<(), RaftError> {
     })
 }
 
-pub(crate) fn saved_bar(database: &Database) -> Result<Option<Bar>, RaftError> {
-    open_meta(database)?.as_ref().map_or(Ok(None), read_bar)
-}
-
 fn read_bar(meta: &Meta) -> Result<Option<Bar>, RaftError> {
     let Some(text) = optional(meta, "refused", text)? else { return Ok(None) };
     let code = optional(meta, "bar", |bytes| Some(bytes.to_vec()))?;
@@ -199,8 +195,8 @@ fn read_bar(meta: &Meta) -> Result<Option<Bar>, RaftError> {
 pub(crate) fn lift_bar(database: &Database, was_rehearsal: bool) -> Result<bool, RaftError> {
     let Some(meta) = open_meta(database)? else { return Ok(false) };
     let Some(bar) = read_bar(&meta)? else { return Ok(false) };
-    if bar.cause == Cause::HalfLeft || bar.cause == Cause::Superseded && !was_rehearsal {
-        return Err(RaftError::barred(&bar, None));
+    if bar.cause == BarCause::HalfLeft || bar.cause == BarCause::Superseded && !was_rehearsal {
+        return Err(RaftError::Barred(bar));
     }
     let mut stores: Stores = required(&meta, "stores", record)?;
     let member = required(&meta, "member", number)?;

@@ -32,11 +32,6 @@ pub trait JournalFile: Display + Send + Sync {
     fn has_room(&self, _bytes: u64) -> bool {
         true
     }
-
-    /// The path of the store, for the commands in a message.
-    fn store(&self) -> Option<PathBuf> {
-        None
-    }
 }
 
 /// Wraps the storage of a journal, to inject faults.
@@ -103,10 +98,6 @@ impl JournalFile for BesideStore {
 
     fn remove(&self) -> io::Result<()> {
         self.files.remove(&self.path)
-    }
-
-    fn store(&self) -> Option<PathBuf> {
-        Some(self.path.with_extension(""))
     }
 }
 

@@ -56,10 +56,7 @@ impl Store {
             Some(Saved { member: stored, .. }) if stored != member => {
                 return Err(RaftError::WrongMember { stored, configured: member });
             }
-            Some(Saved { refused: Some(bar), .. }) => {
-                let store = file.and_then(|file| file.store());
-                return Err(RaftError::barred(&bar, store.as_deref()));
-            }
+            Some(Saved { refused: Some(bar), .. }) => return Err(RaftError::Barred(bar)),
             saved => saved,
         };
         let journalled = saved.as_mut().and_then(|saved| saved.journalled.take());

@@ -9,7 +9,9 @@ use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use lessor::MemberId;
 
 use super::frame::Connection;
-use super::handshake::{ANY_MEMBER, Callee, Endpoint, HANDSHAKE_TIMEOUT, Hello, Refusal};
+use super::handshake::{
+    ANY_MEMBER, Callee, Endpoint, HANDSHAKE_TIMEOUT, Hello, Refusal, RefusalKind,
+};
 use super::platform::timeout;
 use crate::lock;
 
@@ -120,9 +122,9 @@ impl Dialer {
 
     fn track_occupant(&self, member: MemberId, address: &str, error: Option<&io::Error>) {
         let mut occupied = lock(&self.occupied);
-        let id = match error.and_then(Refusal::of) {
-            Some(refusal) if refusal.is_other_store() => Some(member),
-            Some(refusal) if refusal.is_other_member() => Some(ANY_MEMBER),
+        let id = match error.and_then(Refusal::of).map(Refusal::kind) {
+            Some(RefusalKind::OtherStore) => Some(member),
+            Some(RefusalKind::OtherMember) => Some(ANY_MEMBER),
             _ => None,
         };
         if let Some(id) = id {

@@ -19,7 +19,7 @@ const MAGIC: &[u8] = b"lessor-raft\0";
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The delay before each retry of a handshake that the peer cut off.
 const RETRY_DELAYS_MS: [u64; 5] = [5, 10, 20, 40, 80];
-/// The beginnings of four refusals. Callers match them, so they are part of the protocol.
+/// The beginnings of four refusals. They give the [`RefusalKind`], so they are part of the protocol.
 const OTHER_PROTOCOL: &str = "protocol ";
 const OTHER_GROUP: &str = "this is a member of the group ";
 const OTHER_STORE: &str = "another store ";
@@ -30,8 +30,27 @@ pub(super) const ANY_MEMBER: MemberId = MemberId(0);
 
 /// A member's reason for refusing a connection. It comes inside an [`io::Error`].
 #[derive(Clone, Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct Refusal(String);
+#[error("{message}")]
+pub struct Refusal {
+    kind: RefusalKind,
+    message: String,
+}
+
+/// The cause of a [`Refusal`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum RefusalKind {
+    /// The member runs a release that is too old or too new.
+    OtherProtocol,
+    /// The member's group has another name. The message gives both names.
+    OtherGroup,
+    /// The member has another ID than the caller expects, or the caller's own.
+    OtherMember,
+    /// The member has another store than the caller expects.
+    OtherStore,
+    /// Any other cause, which only the message gives.
+    Unclassified,
+}
 
 impl Refusal {
     /// The refusal in an error, if it is one.
@@ -40,24 +59,22 @@ impl Refusal {
         error.get_ref()?.downcast_ref()
     }
 
-    /// Whether the member's group has another name. The text gives both names.
+    /// The cause.
     #[must_use]
-    pub fn is_other_group(&self) -> bool {
-        self.0.starts_with(OTHER_GROUP)
+    pub fn kind(&self) -> RefusalKind {
+        self.kind
     }
 
-    /// Whether the member runs a release that does not have the call.
-    #[must_use]
-    pub fn is_other_protocol(&self) -> bool {
-        self.0.starts_with(OTHER_PROTOCOL)
-    }
-
-    pub(super) fn is_other_store(&self) -> bool {
-        self.0.starts_with(OTHER_STORE)
-    }
-
-    pub(super) fn is_other_member(&self) -> bool {
-        self.0.starts_with(OTHER_MEMBER)
+    fn decode(frame: &[u8]) -> Self {
+        let message = String::from_utf8_lossy(frame).into_owned();
+        let kinds = [
+            (OTHER_PROTOCOL, RefusalKind::OtherProtocol),
+            (OTHER_GROUP, RefusalKind::OtherGroup),
+            (OTHER_MEMBER, RefusalKind::OtherMember),
+            (OTHER_STORE, RefusalKind::OtherStore),
+        ];
+        let found = kinds.into_iter().find(|(start, _)| message.starts_with(start));
+        Self { kind: found.map_or(RefusalKind::Unclassified, |(_, kind)| kind), message }
     }
 }
 
@@ -291,9 +308,7 @@ impl Endpoint {
             connection.writer.send(&hello.encode()).await?;
             match connection.reader.read(MAX_HANDSHAKE_BYTES).await {
                 Ok(refusal) if refusal.is_empty() => Ok(connection),
-                Ok(refusal) => {
-                    Err(io::Error::other(Refusal(String::from_utf8_lossy(&refusal).into())))
-                }
+                Ok(refusal) => Err(io::Error::other(Refusal::decode(&refusal))),
                 Err(error)
                     if error.kind() == io::ErrorKind::InvalidData && error.get_ref().is_none() =>
                 {
@@ -338,4 +353,26 @@ impl Endpoint {
 fn is_hang_up(error: &io::Error) -> bool {
     use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
     matches!(error.kind(), BrokenPipe | ConnectionAborted | ConnectionReset | UnexpectedEof)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refusal_has_its_kind() {
+        let callee = |store| Some(Callee { store, start: None });
+        let own = Hello { callee: callee(1), ..Hello::of_member("leases", MemberId(2), "") };
+        let valid = Hello::of_member("leases", MemberId(1), "").to(MemberId(2), false);
+        for (hello, kind) in [
+            (Hello { protocol: PROTOCOL + 1, ..valid.clone() }, RefusalKind::OtherProtocol),
+            (Hello { group: "other".into(), ..valid.clone() }, RefusalKind::OtherGroup),
+            (valid.to(MemberId(3), false), RefusalKind::OtherMember),
+            (Hello { callee: callee(2), ..valid.clone() }, RefusalKind::OtherStore),
+        ] {
+            let why = own.check(&hello.encode()).unwrap_err();
+            assert_eq!(Refusal::decode(why.as_bytes()).kind(), kind, "{why}");
+        }
+        assert_eq!(Refusal::decode(b"malformed handshake").kind(), RefusalKind::Unclassified);
+    }
 }

@@ -1,12 +1,12 @@
 //! A member refuses to serve, and the operator does what its message says.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use lessor::backend::RedbBackend;
 use lessor::redb::{Database, ReadableTable as _};
 use lessor::{LogIndex, MemberId};
-use lessor_raft::machine::{Advice, Recovery};
-use lessor_raft::{Admin, Config, OpenError, RaftError, Security};
+use lessor_raft::machine::{Advice, Diagnosis, Recovery};
+use lessor_raft::{Admin, BarCause, Config, OpenError, RaftError, Security};
 
 use crate::bystanders::{addresses, assert_serve, copied, production, restored, start_all};
 use crate::cluster::{assert_revisions_rise, member, put};
@@ -15,10 +15,15 @@ use crate::process::{Server, eventually, served};
 use crate::recovery::{STORE, file};
 use crate::released::unpack;
 
+fn diagnose_bar(store: &Path) -> Diagnosis {
+    let (_, log) = Recovery::new(LogIndex(0)).inspect(store).unwrap();
+    Diagnosis::from(&RaftError::Barred(log.unwrap().bar.unwrap()))
+}
+
 /// Starts a member that must exit with a barred store. Returns its message, and the advice for that bar.
 async fn refusal(server: &mut Server) -> (String, Vec<Advice>) {
     assert_eq!(server.spawn().exit().await.code(), Some(1));
-    let bar = Recovery::new(LogIndex(0)).diagnose_bar(&file(server, STORE)).unwrap().unwrap();
+    let bar = diagnose_bar(&file(server, STORE));
     // The engine logs its error too, but only the server's message names the store.
     let message = server.logged(&format!("/{STORE}'")).await;
     assert!(message.contains(bar.condition()), "{message}");
@@ -193,7 +198,8 @@ async fn stores_that_releases_have_barred() {
         let config = Config::new(MemberId(2), file(&server, STORE), (1..).map(MemberId).zip(peers));
         let refused = lessor_raft::open(config).await.unwrap_err();
         let OpenError::Log { error, .. } = &refused else { panic!("{refused}") };
-        assert!(matches!(error.downcast_ref(), Some(RaftError::Barred(_))), "{error}");
+        let Some(RaftError::Barred(bar)) = error.downcast_ref() else { panic!("{error}") };
+        assert_eq!(bar.cause, BarCause::Superseded);
         let message = refused.to_string();
         let store = store_in(&message, "resume --after-rehearsal");
         assert!(lessor_raft::resume_after_rehearsal(store).unwrap());
@@ -221,7 +227,7 @@ fn released_bar_code_decides_advice() {
     write.commit().unwrap();
     drop(database);
 
-    let bar = Recovery::new(LogIndex(0)).diagnose_bar(&store).unwrap().unwrap();
+    let bar = diagnose_bar(&store);
     assert_eq!(bar.advice(), SUPERSEDED);
     assert_eq!(
         bar.condition(),

@@ -44,7 +44,7 @@ impl Cluster {
         let inspect = || {
             let (_, log) =
                 self.run_tool(machine, "status --store", |it| it.inspect(STORE.as_ref()))?;
-            Ok::<_, String>(log.map(|log| (log.member, log.last, log.is_barred)))
+            Ok::<_, String>(log.map(|log| (log.member, log.last, log.bar.is_some())))
         };
         let outcome = inspect().and_then(|before| {
             self.run_tool(machine, "compact", |it| it.compact(STORE.as_ref()))?;
