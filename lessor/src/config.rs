@@ -88,13 +88,13 @@ pub struct Config {
     ///
     /// Default 4096.
     pub queue: NonZeroU32,
-    /// The chunk size: the maximum number of items or log entries applied, or leases sorted for listings, in one step.
+    /// The maximum number of items or log entries applied, or leases sorted for listings, in one step.
     /// Other requests are served between chunks, so this bounds their latency.
     ///
     /// Default 1000, a few milliseconds (etcd: none, a large command holds up all others).
-    #[doc(alias = "chunk_size")]
-    #[cfg_attr(feature = "serde", serde(alias = "chunk_size"))]
-    pub piece: NonZeroU32,
+    // Stored settings and event files have the first name.
+    #[cfg_attr(feature = "serde", serde(rename = "piece", alias = "chunk_size"))]
+    pub chunk_size: NonZeroU32,
     /// The secret key of the hash index, which protects against IDs that are chosen to collide. Nothing observable
     /// depends on it.
     ///
@@ -191,10 +191,10 @@ impl Config {
         self
     }
 
-    /// Sets [`piece`](Self::piece).
+    /// Sets [`chunk_size`](Self::chunk_size).
     #[must_use]
-    pub fn with_chunk_size(mut self, piece: NonZeroU32) -> Self {
-        self.piece = piece;
+    pub fn with_chunk_size(mut self, chunk_size: NonZeroU32) -> Self {
+        self.chunk_size = chunk_size;
         self
     }
 
@@ -266,7 +266,7 @@ impl Default for Config {
             request_timeout: Duration::from_secs(7),
             subscriber_patience: Duration::from_secs(10),
             queue: const { NonZeroU32::new(4_096).unwrap() },
-            piece: const { NonZeroU32::new(1_000).unwrap() },
+            chunk_size: const { NonZeroU32::new(1_000).unwrap() },
             hash_key: None,
             id_salt: None,
             lock_ttl: None,

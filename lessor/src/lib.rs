@@ -189,9 +189,6 @@ mod test_util;
 pub mod testing;
 mod types;
 
-// Last, because rustdoc lists methods in source order, and these are deprecated.
-mod compat;
-
 pub use self::config::{Config, ConfigError};
 pub use self::contract::{ContractViolation, LogContract};
 #[cfg(all(feature = "redb", feature = "tokio"))]

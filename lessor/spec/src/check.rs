@@ -67,7 +67,7 @@ impl Specification {
     fn apply(&mut self, member: &Member) -> Result<(), Deviation> {
         let LogIndex(applied) = member.applied();
         let count = applied.saturating_sub(self.applied);
-        let most = if self.required.applies { self.config.piece.get().into() } else { 0 };
+        let most = if self.required.applies { self.config.chunk_size.get().into() } else { 0 };
         let deviates = |expected: &str, how| {
             let actual = format!("the member applied {count} entries {how}");
             Err(Deviation::new(Clause::Pieces, expected, actual))

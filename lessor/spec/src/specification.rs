@@ -503,7 +503,7 @@ impl Specification {
 
     /// The chunk size.
     pub(crate) fn chunk_size(&self) -> usize {
-        usize::try_from(self.config.piece.get()).expect("usize has at least 32 bits")
+        usize::try_from(self.config.chunk_size.get()).expect("usize has at least 32 bits")
     }
 
     /// Requires this response now.

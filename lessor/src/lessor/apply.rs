@@ -27,7 +27,7 @@ impl Lessor {
 
     /// Begins to [apply](Self::apply) a command, and returns whether it is done. A command with many items takes
     /// several steps: call [`resume_apply`](Self::resume_apply) until it is. Each call applies
-    /// [`Config::piece`](crate::Config::piece) items.
+    /// [`Config::chunk_size`](crate::Config::chunk_size) items.
     ///
     /// Between the calls a host may do everything except apply: renew, let time pass, promote, demote, look up leases.
     /// Items, [`lease_of`](Self::lease_of), the [digest](Self::digest) and the [snapshot](Self::snapshot) then show a

@@ -20,7 +20,7 @@ impl Lessor {
             retry_interval: config.retry_interval.max(SHORTEST_INTERVAL),
             checkpoint_interval: config.checkpoint_interval.max(SHORTEST_INTERVAL),
             revoke_rate,
-            chunk_size: config.piece.get() as usize,
+            chunk_size: config.chunk_size.get() as usize,
             now: Instant::ZERO,
             primary: false,
             hold_expired: false,

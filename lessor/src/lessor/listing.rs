@@ -68,7 +68,7 @@ impl Lessor {
     }
 
     /// Starts maintaining a sorted index for [listings](Self::leases), and returns whether it is complete. Up to
-    /// [`Config::piece`](crate::Config::piece) leases are sorted immediately, the rest in chunks by
+    /// [`Config::chunk_size`](crate::Config::chunk_size) leases are sorted immediately, the rest in chunks by
     /// [`handle_timeout`](Self::handle_timeout), as scheduled by [`poll_timeout`](Self::poll_timeout). After
     /// [`recover`](Self::recover) the index must be rebuilt.
     ///

@@ -13,7 +13,7 @@ impl Member {
     /// Takes committed entries, in the order of the log, and applies them. Entries that the member has already received
     /// are ignored, so the log may repeat them.
     ///
-    /// At most [`Config::piece`](crate::Config::piece) entries or items are applied per call. While the member [is
+    /// At most [`Config::chunk_size`](crate::Config::chunk_size) entries or items are applied per call. While the member [is
     /// applying](Self::is_applying), call [`resume_apply`](Self::resume_apply), and feed other input between the calls.
     ///
     /// # Panics

@@ -54,7 +54,7 @@ struct Queued {
 }
 
 impl Outbox {
-    /// An empty outbox for a store at index `durable`, with the given [chunk size](crate::Config::piece).
+    /// An empty outbox for a store at index `durable`, with the given [chunk size](crate::Config::chunk_size).
     pub(crate) fn new(durable: LogIndex, chunk_size: usize) -> Self {
         Self {
             queue: VecDeque::new(),

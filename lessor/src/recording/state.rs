@@ -320,7 +320,8 @@ pub(crate) struct Config {
     #[serde(with = "millis")]
     subscriber_patience: Duration,
     queue: NonZeroU32,
-    piece: NonZeroU32,
+    #[serde(rename = "piece")]
+    chunk_size: NonZeroU32,
     hash_key: Option<u128>,
     id_salt: Option<u64>,
     #[serde(skip)]

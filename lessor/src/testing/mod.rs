@@ -21,9 +21,6 @@ pub use self::backend_suite::{BackendSuite, BackendViolation, HostValues, backen
 pub use self::log::{LogChecker, LogViolation};
 #[cfg(feature = "tokio")]
 pub use self::log_suite::{LogGroup, group_suite, log_suite};
-#[cfg(feature = "tokio")]
-#[expect(deprecated, reason = "released names")]
-pub use crate::compat::{LogBreach, LogJudge};
 
 /// A primary lessor whose clock is frozen until the test [advances](Self::advance) it. Unlike etcd's `FakeLessor`,
 /// which returns fixed values, it follows the real lease rules.

@@ -256,7 +256,7 @@ impl Focus<'_> {
     /// and revoked, while the leader changes and members stop.
     fn overlaps(&mut self) {
         let config = &mut self.scenario.config.all;
-        config.piece = rate(self.draw.pick(&[1, 2]));
+        config.chunk_size = rate(self.draw.pick(&[1, 2]));
         config.checkpoint_interval = self.draw.span_ms(200, 500);
         config.request_timeout = self.draw.span(1, 5);
         self.scenario.forwards = self.scenario.members > 1 && self.draw.chance(40);

@@ -152,7 +152,7 @@ fn config(config: &Config, default: &Config) -> Fields {
         .span_unless("request_timeout", config.request_timeout, default.request_timeout)
         .span_unless("subscriber_timeout", config.subscriber_patience, default.subscriber_patience)
         .field_unless("queue", config.queue, &default.queue)
-        .field_unless("chunk_size", config.piece, &default.piece)
+        .field_unless("chunk_size", config.chunk_size, &default.chunk_size)
 }
 
 fn disks(disks: Disks) -> Fields {

@@ -71,16 +71,14 @@ impl HostTables for StreamingValues {
     }
 
     fn restore(&mut self, write: &WriteTransaction, saved: &[u8]) -> Result<(), redb::Error> {
-        assert!(cfg!(released) || saved.is_empty(), "the snapshot was not streamed");
+        assert!(saved.is_empty(), "the snapshot was not streamed");
         Values.restore(write, saved)
     }
 
-    #[cfg(not(released))]
     fn save_to(&mut self, read: &ReadTransaction, out: &mut dyn Write) -> Result<(), redb::Error> {
         Self::snapshot(read, out)
     }
 
-    #[cfg(not(released))]
     fn restore_from(
         &mut self,
         write: &WriteTransaction,

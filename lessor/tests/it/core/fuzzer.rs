@@ -82,11 +82,14 @@ fn run(case: &mut Case<Step>, bug: Bug, uses_model: bool) {
         } else {
             millis(&[0, 50, 1_000, 4_000])
         });
-    config.piece = case.pick(&[1, 2, 3]).try_into().unwrap();
+    config.chunk_size = case.pick(&[1, 2, 3]).try_into().unwrap();
     case.say(|| {
         format!(
             "{} revokes a second, retries after {:?}, checkpoints every {:?}, chunks of {}",
-            config.revoke_rate, config.retry_interval, config.checkpoint_interval, config.piece
+            config.revoke_rate,
+            config.retry_interval,
+            config.checkpoint_interval,
+            config.chunk_size
         )
     });
     let mut harness = Harness::new(&config, case.one_in(2), bug, uses_model);

@@ -214,6 +214,10 @@ fn config_from_partial_map() {
     assert_eq!(config.checkpoint_interval, Duration::MAX);
     assert_eq!((config.queue.get(), config.retry_interval), (1, Duration::from_secs(3)));
 
+    for chunks in [r#"{ "piece": 7 }"#, r#"{ "chunk_size": 7 }"#] {
+        assert_eq!(read(chunks).unwrap().chunk_size.get(), 7);
+    }
+
     let error = read(r#"{ "min_tll": 250 }"#).unwrap_err().to_string();
     assert!(error.contains("unknown field `min_tll`, expected one of `min_ttl`"), "{error}");
     let error = read(r#"{ "queue": 0 }"#).unwrap_err().to_string();

@@ -101,7 +101,7 @@ impl Bug {
         } else if self == Self::ShortExtension {
             config.extend /= 2;
         } else if self == Self::WholeLog {
-            config.piece = NonZeroU32::MAX;
+            config.chunk_size = NonZeroU32::MAX;
         }
         config
     }

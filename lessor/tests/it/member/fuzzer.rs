@@ -128,7 +128,7 @@ impl Group {
             .with_extend(millis(&[0, 1_000]))
             .with_request_timeout(millis(&[400, 2_000, 7_000]));
         config.subscriber_patience = millis(&[0, 500, 500, 5_000, u64::MAX]);
-        config.piece = case.pick(&[1, 1, 2, 3, 1_000]).try_into().unwrap();
+        config.chunk_size = case.pick(&[1, 1, 2, 3, 1_000]).try_into().unwrap();
         let members = case.pick(&[1, 1, 2, 2, 3]);
         let adapter = Adapter::new(bug, case.one_in(2), &config, &StateAt::default());
         let mut harness = harness::Group::new(&config, vec![adapter; members]);
@@ -146,7 +146,10 @@ impl Group {
         case.say(|| {
             format!(
                 "chunks of {}, extension {:?}, request timeout {:?}, subscriber timeout {:?}",
-                config.piece, config.extend, config.request_timeout, config.subscriber_patience
+                config.chunk_size,
+                config.extend,
+                config.request_timeout,
+                config.subscriber_patience
             )
         });
         let peer = Peer { batches: case.one_in(3), ..Peer::default() };

@@ -56,7 +56,7 @@ fn open_checks_the_digest() {
 #[test]
 fn timer_applies_the_remaining_chunks() {
     let mut config = Config::default();
-    config.piece = NonZeroU32::MIN;
+    config.chunk_size = NonZeroU32::MIN;
     let mut replica = Replica::open(&config, Stored::default(), 1).unwrap();
     replica.handle_input(NOW, entries(1..=3)).unwrap();
     assert!(replica.poll_timeout().is_some_and(|due| due <= NOW));

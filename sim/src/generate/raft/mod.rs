@@ -129,7 +129,7 @@ fn operate(draw: &mut Draw, scenario: &mut Script) {
     scenario.forwards = draw.chance(80);
     scenario.config.own.clear();
     scenario.config.all =
-        Config::default().with_hash_key(0).with_chunk_size(scenario.config.all.piece);
+        Config::default().with_hash_key(0).with_chunk_size(scenario.config.all.chunk_size);
     scenario.clocks.members.truncate(members.into());
     scenario.disks.latency = draw.span_ms(1, 5);
     scenario.network = NetworkSettings {

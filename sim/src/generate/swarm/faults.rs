@@ -434,7 +434,7 @@ pub(in crate::generate) fn blackout(draw: &mut Draw, limits: &Limits, steps: &mu
 pub(in crate::generate) fn overtake(draw: &mut Draw, limits: &Limits, scenario: &mut Script) {
     let Configs { all, own } = &mut scenario.config;
     for config in iter::once(all).chain(own.values_mut()) {
-        config.piece = NonZeroU32::MIN;
+        config.chunk_size = NonZeroU32::MIN;
     }
     let at = draw.moment(limits.until);
     let member = draw.member(limits.members);

@@ -384,7 +384,7 @@ impl Oracle {
         member: &Member,
         quiet: bool,
     ) {
-        let chunk_size = self.config.of(id).piece.get() as usize;
+        let chunk_size = self.config.of(id).chunk_size.get() as usize;
         let MemberModel { timer, spin, pending, .. } = self.model(id);
         if !std::mem::take(timer) {
             // A pending listing starts an index build when it is confirmed, and again after each promotion.

@@ -75,7 +75,7 @@ fn config(file: &file::Config, default: &Config) -> Config {
         .with_request_timeout(or(file.request_timeout, default.request_timeout))
         .with_subscriber_timeout(or(file.subscriber_patience, default.subscriber_patience))
         .with_queue(file.queue.unwrap_or(default.queue))
-        .with_chunk_size(file.piece.unwrap_or(default.piece))
+        .with_chunk_size(file.piece.unwrap_or(default.chunk_size))
 }
 
 /// Refuses the intervals that the engine would raise to 1 ms.

@@ -1,6 +1,6 @@
 //! A member that takes operations as JSON lines on standard input, and stops when that closes.
 //!
-//! With `--cfg released` this file and `values.rs` build against the release a143d00.
+//! `hosts/raft/released` also builds this file and `values.rs` against the last release.
 
 use std::io;
 use std::path::PathBuf;
@@ -77,7 +77,6 @@ pub(crate) async fn run() {
     config.listen = Some(spec.listen);
     config.joins = spec.joins;
     config.store = prepare;
-    #[cfg(not(released))]
     if spec.faulty_disk {
         config.wrap_journal = Some(|storage| Box::new(SlowDisk(storage)));
     }

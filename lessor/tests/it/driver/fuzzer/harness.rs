@@ -62,9 +62,9 @@ impl<'a> Harness<'a> {
             world.words = Some(Vec::new());
             let log = if world.log.local.is_some() { "a local log" } else { "a group's log" };
             let check = if world.store.has_lock_check { "a" } else { "no" };
-            let Config { queue, piece, .. } = world.config;
+            let Config { queue, chunk_size, .. } = world.config;
             format!(
-                "an engine has {log}, {check} lock check, a queue of {queue}, chunks of {piece}"
+                "an engine has {log}, {check} lock check, a queue of {queue}, chunks of {chunk_size}"
             )
         });
         if world.store.host == Host::Deleter && case.one_in(2) {
