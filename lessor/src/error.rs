@@ -9,6 +9,7 @@ use crate::LeaseId;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(rename_all = "kebab-case"))]
+#[non_exhaustive]
 pub enum Error {
     /// This member is not the primary. Only the primary renews, expires and knows remaining times.
     NotPrimary,
@@ -43,6 +44,7 @@ impl core::error::Error for Error {}
 
 /// Why a lessor cannot recover a [`Snapshot`](crate::Snapshot).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
 pub enum SnapshotError {
     /// Two records have the same ID.
     LeaseTwice(LeaseId),

@@ -212,13 +212,14 @@ pub enum Remedy {
 impl Remedy {
     /// The remedy for the error with which a member has ended, as in `CallError::Failed`.
     #[must_use]
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the enum is non-exhaustive")]
     pub fn of(error: &DriverError) -> Self {
         match error {
             DriverError::Config(_) => Self::Reconfigure,
             DriverError::Backend(error) => Self::of_backend(error),
             DriverError::State(_) | DriverError::Digest { .. } => Self::Replace,
             DriverError::Log(error) => Self::of_log(error),
-            DriverError::Aborted => Self::Restart,
+            _ => Self::Restart,
         }
     }
 

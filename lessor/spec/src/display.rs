@@ -66,6 +66,7 @@ pub fn answer(answer: &Result<Response, RequestError>) -> String {
         Err(RequestError::NotPrimary { leader: None }) => "not primary".to_owned(),
         Err(RequestError::Unknown) => "unknown".to_owned(),
         Err(RequestError::Stopped) => "stopped".to_owned(),
+        Err(error) => error.to_string(),
     }
 }
 
@@ -77,6 +78,7 @@ fn rejection(error: Error) -> String {
         Error::LeaseExists => "exists",
         Error::TtlTooLarge => "ttl too large",
         Error::EmptyItem => "empty item",
+        _ => return error.to_string(),
     };
     text.to_owned()
 }

@@ -9,6 +9,7 @@ use crate::{ConfigError, Digest, Error, ReplicaError, RequestError, SnapshotErro
 
 /// Why a driver could not start, or has ended.
 #[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum DriverError {
     /// The settings are invalid. Nothing was opened.
     #[error("the lease engine cannot be opened: {0}")]
@@ -66,6 +67,7 @@ impl DriverError {
 
 /// Why a call through a [`Handle`](super::Handle) failed.
 #[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum CallError {
     /// The engine answered with an error.
     #[error(transparent)]

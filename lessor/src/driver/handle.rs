@@ -71,6 +71,7 @@ impl WeakHandle {
 
 /// A granted lease.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
 pub struct Granted {
     /// Its ID.
     pub id: LeaseId,
@@ -83,6 +84,7 @@ pub struct Granted {
 
 /// A host command that was executed.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
 pub struct Replied {
     /// The log index of the command. Indexes rise, and no two changes share one, so it can be the revision of what the
     /// command has written.

@@ -11,6 +11,7 @@ use crate::ExpiredBatch;
 /// The batches that a subscriber has missed, because it did not take earlier ones in time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, thiserror::Error)]
 #[error("{leases} expired leases in {batches} batches were missed; take batches sooner")]
+#[non_exhaustive]
 pub struct Missed {
     /// The number of batches.
     pub batches: u64,

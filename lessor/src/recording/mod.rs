@@ -43,6 +43,7 @@ pub(crate) mod state;
 
 /// One record of a recording.
 #[derive(Debug, Serialize, Deserialize)]
+#[non_exhaustive]
 pub enum Record<S = Start, I = MemberInput> {
     /// The first record of each file: the member's state.
     Start(S),
@@ -83,6 +84,7 @@ pub struct Start<V = String, M = Member> {
 
 /// Why a file begins.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
 pub enum Begin {
     /// An engine was opened.
     Opened,

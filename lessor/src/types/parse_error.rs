@@ -4,6 +4,7 @@ use core::fmt;
 
 /// Why a text or a number cannot be read as an ID or a TTL.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
 pub enum ParseError {
     /// Invalid [`LeaseId`](crate::LeaseId).
     LeaseId,

@@ -221,6 +221,7 @@ pub struct TimeToLive {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(rename_all = "kebab-case"))]
+#[non_exhaustive]
 pub enum RequestError {
     /// The lessor rejected the request.
     Refused(Error),

@@ -308,10 +308,8 @@ impl Lessee {
                 self.action = Action::Idle;
                 ("lost", None)
             }
-            (_, Some(Err(RequestError::Unknown | RequestError::Stopped))) => {
-                ("outcome unknown", again)
-            }
             (_, Some(Err(RequestError::NotPrimary { .. }))) => ("not primary", again),
+            (_, Some(Err(_))) => ("outcome unknown", again),
             (_, None) => ("no member reachable", again),
             (Action::StartGuard, Some(Ok(_))) => unreachable!("a guard is no answer"),
             (Action::AwaitLoss | Action::Stream { .. } | Action::Idle, Some(Ok(_))) => {
@@ -344,9 +342,7 @@ impl Whom {
             Err(RequestError::NotPrimary { leader: Some(leader) }) if *leader != member => {
                 Self::Member(*leader)
             }
-            Err(
-                RequestError::NotPrimary { .. } | RequestError::Unknown | RequestError::Stopped,
-            ) => Self::After(member),
+            Err(_) => Self::After(member),
         }
     }
 }

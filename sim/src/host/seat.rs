@@ -70,7 +70,7 @@ impl Service {
 
 /// Sends a request through the method that a client would call.
 async fn call(handle: &Handle, request: Request) -> Result<Response, CallError> {
-    let granted = |Granted { id, ttl, index }| Response::Granted { id, ttl, index };
+    let granted = |Granted { id, ttl, index, .. }| Response::Granted { id, ttl, index };
     let applied = |index| Response::Applied { index };
     let done = |()| Response::Done;
     match request {
@@ -83,7 +83,7 @@ async fn call(handle: &Handle, request: Request) -> Result<Response, CallError> 
         Request::Claim { id, items } => handle.claim(id, items).await.map(applied),
         Request::Host(command) => {
             let replied = handle.host(command).await;
-            replied.map(|Replied { index, reply }| Response::Host { index, reply })
+            replied.map(|Replied { index, reply, .. }| Response::Host { index, reply })
         }
         Request::Lookup { id } => handle.lookup(id).await.map(Response::Lookup),
         Request::Items { id, after, limit } => {

@@ -86,10 +86,8 @@ impl Recording {
     /// The settings of the engine, when the recording began.
     fn first(&self) -> Option<Start> {
         let (_, bytes) = self.files.first()?;
-        match Reader::new(bytes).ok()?.next()? {
-            Record::Start(start) => Some(start),
-            Record::Input { .. } | Record::Outputs { .. } => None,
-        }
+        let Record::Start(start) = Reader::new(bytes).ok()?.next()? else { return None };
+        Some(start)
     }
 }
 
@@ -199,6 +197,9 @@ impl Recorded {
             Record::Start(start) => self.start(start),
             Record::Input { now, input } => self.input(now, input),
             Record::Outputs { count, checksum } => self.outputs(count, checksum),
+            record => {
+                unreachable!("the simulator is built with this `lessor`, but lacks {record:?}")
+            }
         }
     }
 
@@ -217,7 +218,7 @@ impl Recorded {
             }
             (Begin::Opened, _) => self.opened(start),
             (Begin::NextFile, None) => self.joined(start, "what came before was overwritten"),
-            (Begin::Gap, _) => {
+            _ => {
                 self.joined(start, "a part is missing, as the disk was too slow for it");
             }
         }

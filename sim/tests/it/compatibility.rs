@@ -368,6 +368,7 @@ fn flight_records(release: Release) -> Vec<Value> {
             }),
             Record::Input { now, input } => json!({ "now": now, "input": input }),
             Record::Outputs { count, checksum } => json!({ "count": count, "checksum": checksum }),
+            record => unreachable!("{record:?}"),
         }));
         assert_eq!(reader.unread(), 0, "{path:?}");
     }

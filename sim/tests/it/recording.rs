@@ -229,6 +229,7 @@ fn rewritten(
                     writer.output(&member.as_mut().unwrap().poll_output().unwrap());
                 }
             }
+            record => unreachable!("{record:?}"),
         }
     }
     [Writer::HEADER, &block(&mut writer)].concat()

@@ -24,14 +24,12 @@ pub(crate) fn of_exit(error: &DriverError, config: &Config) -> Failure {
     Failure::new(&of_driver(error), &config.raft.path)
 }
 
+#[expect(clippy::wildcard_enum_match_arm, reason = "the enum is non-exhaustive")]
 fn of_driver(error: &DriverError) -> Diagnosis {
     match error {
         DriverError::Log(cause) => of_log(cause),
         DriverError::Backend(cause) => of_backend(cause, Remedy::of(error)),
-        DriverError::Config(_)
-        | DriverError::State(_)
-        | DriverError::Digest { .. }
-        | DriverError::Aborted => advise(&error.condition(), Remedy::of(error)),
+        _ => advise(&error.condition(), Remedy::of(error)),
     }
 }
 

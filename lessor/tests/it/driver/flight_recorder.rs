@@ -75,6 +75,7 @@ fn replay(files: &[impl AsRef<Path>]) -> (Vec<Begin>, usize) {
                     assert_eq!(replayed_sum.finish(), checksum);
                     outputs += count as usize;
                 }
+                record => unreachable!("{record:?}"),
             }
         }
         assert_eq!(reader.unread(), 0);

@@ -82,8 +82,8 @@ async fn response_follows_commit() {
 
     engine.release_commit();
 
-    let granted = Granted { id: id(7), ttl: Ttl::from_secs(60), index: LogIndex(1) };
-    assert_eq!(grant.await.unwrap().unwrap(), granted);
+    let granted = grant.await.unwrap().unwrap();
+    assert_eq!((granted.id, granted.ttl, granted.index), (id(7), Ttl::from_secs(60), LogIndex(1)));
     assert!(lookup.await.unwrap().unwrap().is_some());
 }
 

@@ -126,6 +126,7 @@ pub(crate) fn situation(output: &Output) -> &'static str {
             Err(RequestError::NotPrimary { .. }) => "not primary",
             Err(RequestError::Unknown) => "unknown",
             Err(RequestError::Stopped) => "stopped",
+            Err(error) => unreachable!("{error:?}"),
         },
     }
 }

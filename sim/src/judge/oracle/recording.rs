@@ -184,6 +184,7 @@ fn replay_file(file: &[u8], found: &mut Summary) -> Result<(Begin, usize), &'sta
                     return Err("outputs differ");
                 }
             }
+            _ => return Err("a record is unknown"),
         }
     }
     match reader.unread() {

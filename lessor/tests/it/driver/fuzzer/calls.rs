@@ -218,6 +218,7 @@ impl Call {
                 return require(!engine.tap.is_primary || is_interrupted, "the primary's response");
             }
             Ok(_) | Err(RequestError::Refused(_)) => {}
+            Err(error) => unreachable!("{error:?}"),
         }
         if matches!(self.request, Request::Promote | Request::Demote) {
             let has_role = engine.tap.is_primary == (self.request == Request::Promote);
@@ -260,6 +261,7 @@ fn check_error(error: &CallError) {
         RequestError::Refused(refusal) => Some(refusal),
         RequestError::NotPrimary { .. } => Some(Error::NotPrimary),
         RequestError::Unknown | RequestError::Stopped => None,
+        _ => unreachable!("{error:?}"),
     };
     expect_eq("the refusal in an error", &refusal, &error.refusal());
     let equals = [error.clone(), CallError::Unattended].map(|other| other == *error);

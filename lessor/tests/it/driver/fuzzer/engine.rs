@@ -56,6 +56,7 @@ impl Engine {
             CallError::Failed(error) => self.may_fail_with(error),
             CallError::Request(RequestError::Stopped) => self.is_stopping || self.is_aborted,
             CallError::Request(_) | CallError::Rejected(_) | CallError::Unattended => false,
+            _ => unreachable!("{error:?}"),
         }
     }
 
@@ -67,6 +68,7 @@ impl Engine {
             DriverError::Config(_) => self.open_fault == Some(OpenFault::Config),
             DriverError::Digest { .. } => self.open_fault == Some(OpenFault::Digest),
             DriverError::State(_) => false,
+            _ => unreachable!("{error:?}"),
         }
     }
 }

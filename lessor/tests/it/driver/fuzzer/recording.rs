@@ -209,6 +209,7 @@ fn read(files: &[Vec<u8>], limit: usize) -> Vec<Vec<Event>> {
         match start.begin {
             Begin::Opened | Begin::Gap => runs.push(Vec::new()),
             Begin::NextFile => assert!(was_full, "expected a full recording file, but it has room"),
+            begin => unreachable!("{begin:?}"),
         }
         // A file holds an eighth of the limit, and several times the member's state.
         let mut inputs = Writer::new();

@@ -145,7 +145,7 @@ pub(super) fn answer(request: &Request, state: &State) -> Option<Answer> {
 
 /// Makes a request through its own method, and removes the times from the response.
 pub(super) async fn make(handle: &Handle, request: Request) -> Result<Response, CallError> {
-    let granted = |Granted { id, ttl, index }| Response::Granted { id, ttl, index };
+    let granted = |Granted { id, ttl, index, .. }| Response::Granted { id, ttl, index };
     let applied = |index| Response::Applied { index };
     let remaining = Duration::ZERO;
     Ok(match request {
@@ -156,7 +156,7 @@ pub(super) async fn make(handle: &Handle, request: Request) -> Result<Response, 
         Request::Detach { id, items } => applied(handle.detach(id, items).await?),
         Request::Claim { id, items } => applied(handle.claim(id, items).await?),
         Request::Host(command) => {
-            let Replied { index, reply } = handle.host(command).await?;
+            let Replied { index, reply, .. } = handle.host(command).await?;
             Response::Host { index, reply }
         }
         Request::Renew { id } => Response::Renewed { ttl: handle.renew(id).await? },

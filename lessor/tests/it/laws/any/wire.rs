@@ -16,7 +16,7 @@ impl Draw for Error {
             1: Self::LeaseExists => Self::LeaseExists,
             1: Self::TtlTooLarge => Self::TtlTooLarge,
             1: Self::EmptyItem => Self::EmptyItem,
-            1: Self::ItemHeld(_) => Self::ItemHeld(any(g)),
+            1: _ => Self::ItemHeld(any(g)),
         )
     }
 }
@@ -120,7 +120,7 @@ impl Draw for RequestError {
             1: Self::Refused(_) => Self::Refused(any(g)),
             1: Self::NotPrimary { .. } => Self::NotPrimary { leader: any(g) },
             1: Self::Unknown => Self::Unknown,
-            1: Self::Stopped => Self::Stopped,
+            1: _ => Self::Stopped,
         )
     }
 }

@@ -301,7 +301,8 @@ impl GuardModel {
             }
             CallError::Request(RequestError::Refused(_)) => self.refused.is_none(),
             CallError::Request(RequestError::Stopped) | CallError::Failed(_) => false,
-            CallError::Unattended => true,
+            CallError::Request(_) | CallError::Unattended => true,
+            _ => unreachable!("{why:?}"),
         };
         if wrong {
             let what = format!("expected lease {id}'s guard to continue, got: {why}");

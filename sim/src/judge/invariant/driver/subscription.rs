@@ -198,7 +198,11 @@ mod tests {
             }
             received.iter().all(|received| {
                 let received = received.map(batch);
-                let received = received.map_err(|(batches, leases)| Missed { batches, leases });
+                let received = received.map_err(|counts| {
+                    let mut missed = Missed::default();
+                    (missed.batches, missed.leases) = counts;
+                    missed
+                });
                 history.check(Fact::Heard { subscriber: 0, batch: &received }).is_ok()
             })
         };
