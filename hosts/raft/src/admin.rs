@@ -9,7 +9,6 @@ use bytes::Bytes;
 use lessor::driver::LogError;
 use lessor::{LogIndex, MemberId, Request, RequestError};
 
-use crate::codec::{CHUNK_PROTOCOL, OLDEST_PROTOCOL, ROSTER_PROTOCOL};
 use crate::storage::backup::NewFile;
 use crate::transport::handshake::{Endpoint, Hello};
 use crate::transport::platform::{Platform, TokioPlatform, run_blocking, timeout};
@@ -89,8 +88,7 @@ impl Admin {
     ///
     /// # Errors
     ///
-    /// The member does not respond. Release 0.1.1 and earlier ones [refuse](crate::RefusalKind::OtherProtocol) the
-    /// call.
+    /// The member does not respond.
     pub async fn roster_at(security: &Security, group: &str, address: &str) -> io::Result<Roster> {
         Self::new(security, group, MemberId(0), address).roster().await
     }
@@ -98,8 +96,7 @@ impl Admin {
     /// Returns the member's roster. It is public for the simulator, which needs [`with_platform`](Self::with_platform).
     #[doc(hidden)]
     pub async fn roster(&self) -> io::Result<Roster> {
-        let Reply::Roster(roster) = call(&self.connect(ROSTER_PROTOCOL), Call::Roster).await?
-        else {
+        let Reply::Roster(roster) = call(&self.connect(), Call::Roster).await? else {
             return Err(unexpected());
         };
         roster.map(Roster::from).ok_or_else(not_running)
@@ -111,8 +108,7 @@ impl Admin {
     ///
     /// The member does not respond.
     pub async fn status(&self) -> io::Result<Status> {
-        let Reply::Status(status) = call(&self.connect(OLDEST_PROTOCOL), Call::Status).await?
-        else {
+        let Reply::Status(status) = call(&self.connect(), Call::Status).await? else {
             return Err(unexpected());
         };
         status.map(Status::from).ok_or_else(not_running)
@@ -124,7 +120,7 @@ impl Admin {
     ///
     /// [`AdminError::Group`] or [`AdminError::Connection`].
     pub async fn add(&self, member: MemberId) -> Result<(), AdminError> {
-        self.change(CHUNK_PROTOCOL, Call::Add(member)).await
+        self.change(Call::Add(member)).await
     }
 
     /// Calls [`Group::register`](crate::Group::register) at the member, which must lead.
@@ -133,7 +129,7 @@ impl Admin {
     ///
     /// [`AdminError::Group`] or [`AdminError::Connection`].
     pub async fn register(&self, member: MemberId, address: &str) -> Result<(), AdminError> {
-        self.change(ROSTER_PROTOCOL, Call::Register(member, address.to_owned())).await
+        self.change(Call::Register(member, address.to_owned())).await
     }
 
     /// Calls [`Group::remove`](crate::Group::remove) at the member, which must lead.
@@ -142,7 +138,7 @@ impl Admin {
     ///
     /// [`AdminError::Group`] or [`AdminError::Connection`].
     pub async fn remove(&self, member: MemberId) -> Result<(), AdminError> {
-        self.change(CHUNK_PROTOCOL, Call::Remove(member)).await
+        self.change(Call::Remove(member)).await
     }
 
     /// Makes the member the leader.
@@ -173,7 +169,7 @@ impl Admin {
     /// [`AdminError::Backup`], also if the file exists, or [`AdminError::Connection`].
     pub async fn backup(&self, path: impl AsRef<Path>) -> Result<LogIndex, AdminError> {
         let platform = self.platform();
-        let client = self.connect(CHUNK_PROTOCOL);
+        let client = self.connect();
         let path = path.as_ref();
         let failed =
             |error: LogError| AdminError::Backup(format!("{}: {error}", path.display()).into());
@@ -222,7 +218,7 @@ impl Admin {
     /// Copies the member's store into memory, for the simulator.
     #[doc(hidden)]
     pub async fn download(&self) -> Result<Vec<u8>, AdminError> {
-        let client = self.connect(CHUNK_PROTOCOL);
+        let client = self.connect();
         let mut bytes = Vec::new();
         loop {
             match self.backup_chunk(&client, bytes.len() as u64).await? {
@@ -241,15 +237,15 @@ impl Admin {
         Ok(data.ok_or_else(|| io::Error::other("checksum mismatch in a backup chunk"))?)
     }
 
-    async fn change(&self, protocol: u16, change: Call) -> Result<(), AdminError> {
-        let Reply::Changed(result) = privileged_call(&self.connect(protocol), change).await? else {
+    async fn change(&self, change: Call) -> Result<(), AdminError> {
+        let Reply::Changed(result) = privileged_call(&self.connect(), change).await? else {
             return Err(unexpected().into());
         };
         Ok(result.map_err(GroupError::from)?)
     }
 
     async fn request(&self, request: Request) -> Result<(), AdminError> {
-        let client = self.connect(OLDEST_PROTOCOL);
+        let client = self.connect();
         let Reply::Response(result) = privileged_call(&client, Call::Request(request)).await?
         else {
             return Err(unexpected().into());
@@ -261,12 +257,11 @@ impl Admin {
         self.platform.clone().unwrap_or_else(|| Arc::new(TokioPlatform::current()))
     }
 
-    fn connect(&self, protocol: u16) -> Client {
+    fn connect(&self) -> Client {
         let platform = self.platform();
         let endpoint = Endpoint::new(platform.clone(), self.security.clone())
             .with_resolver(self.resolver.clone());
-        let hello =
-            Hello::of_admin(protocol, &self.group, self.member).at(self.own_address.clone());
+        let hello = Hello::of_admin(&self.group, self.member).at(self.own_address.clone());
         let address = self.address.clone();
         Client::new(&*platform, async move { endpoint.connect(&address, &hello).await })
     }

@@ -1,9 +1,7 @@
 //! The encoding of messages between peers, and of log entries.
 //!
-//! A message of protocol 4 is the sender's [`Stores`] in postcard, then a protobuf message of raft-rs or nothing.
-//! Protocol 5 puts a header between the two, as protobuf field 100, which protocol 4 skips as unknown. So both can
-//! share a group, over any transport. Protocol 7 may append a [`Card`] to that header, where protocol 5 ignores it, and
-//! protocol 8 appends a [`Claim`] to each card.
+//! A message is the sender's [`Stores`] in postcard, a header as protobuf field 100, and then a protobuf message of
+//! raft-rs or nothing. The header has the protocol and a [`Control`], and in gossip a [`Card`] and a [`Claim`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,23 +17,14 @@ use crate::identity::{Standing, Store, Stores};
 use crate::lineage::Lineage;
 use crate::stake::Stake;
 
-/// The protocol of this release. It adds claims, and gossip for whichever member is at an address.
+/// The protocol of this release, and the oldest whose messages it reads.
 pub(crate) const PROTOCOL: u16 = 8;
-/// The first protocol with cards, and with the expected store in a handshake.
-pub(crate) const CARD_PROTOCOL: u16 = 7;
-/// The first protocol with the admin calls `Roster` and `Register`.
-pub(crate) const ROSTER_PROTOCOL: u16 = 6;
-/// The first protocol with gossip, chunked snapshots, backups and membership calls.
-pub(crate) const CHUNK_PROTOCOL: u16 = 5;
-/// The oldest protocol that is still spoken.
-pub(crate) const OLDEST_PROTOCOL: u16 = 4;
 /// Field 100, length-delimited.
 const HEADER_TAG: [u8; 2] = [0xa2, 0x06];
 
 #[derive(Debug)]
 pub(crate) struct Envelope {
     pub(crate) stores: Stores,
-    pub(crate) protocol: u16,
     pub(crate) control: Option<Control>,
     pub(crate) card: Option<Card>,
     pub(crate) claim: Option<Claim>,
@@ -70,7 +59,7 @@ pub(crate) enum Notice {
     Rival(Store),
 }
 
-/// What protocol 5 adds to the messages of raft-rs.
+/// What this crate adds to the messages of raft-rs.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Control {
     Gossip { address: Option<String>, directory: Directory },
@@ -121,13 +110,7 @@ impl Envelope {
         if let Notice::Refusal(store) = self.card.as_ref()?.notice? { Some(store) } else { None }
     }
 
-    /// Whether the sender may have had a message of the receiver. Before protocol 7, a refusal looks like any other
-    /// message.
-    pub(crate) fn may_be_reply(&self) -> bool {
-        self.refused().is_some() || self.card.is_none()
-    }
-
-    /// Whether the sender has meant this member. Before protocol 8, a message reaches no other.
+    /// Whether the sender has meant this member. Only gossip can reach another.
     pub(crate) fn is_for(&self, member: u64) -> bool {
         self.claim.as_ref().is_none_or(|claim| claim.to == member)
     }
@@ -171,7 +154,7 @@ impl SnapshotHeader {
         metadata
     }
 
-    /// The snapshot as raft-rs and protocol 4 send it.
+    /// The snapshot as raft-rs takes it.
     pub(crate) fn message(&self, from: u64, to: u64, data: Bytes) -> Message {
         let msg_type = MessageType::MsgSnapshot;
         let mut message = Message { msg_type, from, to, term: self.id.0, ..Message::default() };
@@ -182,7 +165,7 @@ impl SnapshotHeader {
 }
 
 impl Chunk {
-    /// A snapshot of protocol 4, as its only chunk.
+    /// A whole snapshot, as its only chunk. Release 0.1.10 sends one to a member that it has not heard.
     pub(crate) fn of_message(mut message: Message) -> Self {
         let mut snapshot = message.take_snapshot();
         let mut metadata = snapshot.take_metadata();
@@ -224,31 +207,26 @@ pub(crate) fn encode_parts(stores: &Stores, header: &[u8], message: Option<&Mess
     bytes
 }
 
-/// Decodes a message. Returns `None` if the bytes are malformed.
+/// Decodes a message. Returns `None` if the bytes are malformed or [outdated](is_outdated).
 pub(crate) fn decode(bytes: &[u8]) -> Option<Envelope> {
-    let (stores, mut rest) = postcard::take_from_bytes(bytes).ok()?;
-    let mut protocol = OLDEST_PROTOCOL;
-    let mut control = None;
-    let mut card = None;
-    let mut claim = None;
-    if let Some(tagged) = rest.strip_prefix(&HEADER_TAG) {
-        let mut header: &[u8];
-        (header, rest) = postcard::take_from_bytes(tagged).ok()?;
-        ((protocol, control), header) = postcard::take_from_bytes(header).ok()?;
-        if let Ok((found, header)) = postcard::take_from_bytes(header) {
-            card = Some(found);
-            claim = postcard::from_bytes(header).ok();
-        }
-    }
+    let (stores, rest) = postcard::take_from_bytes(bytes).ok()?;
+    let (header, rest) = split_header(rest)?;
+    let (control, header) = postcard::take_from_bytes(header).ok()?;
+    let (card, claim) = postcard::from_bytes(header).ok().unzip();
     let message = if rest.is_empty() { None } else { Some(decode_message(rest)?) };
-    Some(Envelope { stores, protocol, control, card, claim, message })
+    Some(Envelope { stores, control, card, claim, message })
 }
 
-/// Converts a message to the form that a member of protocol 4 sends or reads.
-#[must_use]
-pub fn to_oldest_protocol(bytes: &[u8]) -> Option<Vec<u8>> {
-    let Envelope { stores, message, .. } = decode(bytes)?;
-    Some([to_postcard(&stores), message.as_ref().map(to_protobuf).unwrap_or_default()].concat())
+/// Whether a message is of an older protocol.
+pub(crate) fn is_outdated(bytes: &[u8]) -> bool {
+    postcard::take_from_bytes::<Stores>(bytes).is_ok_and(|(_, rest)| split_header(rest).is_none())
+}
+
+/// Returns the header after its protocol, and what follows the header.
+fn split_header(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (header, rest) = postcard::take_from_bytes(bytes.strip_prefix(&HEADER_TAG)?).ok()?;
+    let (protocol, header) = postcard::take_from_bytes::<u16>(header).ok()?;
+    (protocol >= PROTOCOL).then_some((header, rest))
 }
 
 fn decode_message(bytes: &[u8]) -> Option<Message> {
@@ -310,7 +288,7 @@ pub(crate) fn decode_entry(entry: &eraftpb::Entry) -> Result<Entry, RaftError> {
     Ok(Entry { index, term: Term(entry.term), proposal })
 }
 
-/// The context of an entry that sets a member's address. It has no data, so protocol 4 applies it as a no-op.
+/// The context of an entry that sets a member's address. It has no data, so the engine applies it as a no-op.
 pub(crate) fn encode_address(member: u64, address: &str) -> Vec<u8> {
     to_postcard(&(member, address))
 }

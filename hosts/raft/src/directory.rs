@@ -1,7 +1,7 @@
 //! What the log has committed about each member besides its vote: its address, or its removal.
 //!
 //! Members also gossip the directory, and the record with the higher log index wins. Gossip reaches the members that
-//! the log does not: a removed member, one that got a snapshot, and one that applied the entry under protocol 4.
+//! the log does not: a removed member, and one that got a snapshot.
 
 use std::collections::BTreeMap;
 
@@ -32,11 +32,6 @@ impl Directory {
     /// Each member with the index and the content of its record.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, u64, &Record)> {
         self.0.iter().map(|(member, (index, record))| (*member, *index, record))
-    }
-
-    /// The index of the last change.
-    pub(crate) fn newest(&self) -> Option<u64> {
-        self.0.values().map(|(index, _)| *index).max()
     }
 
     pub(crate) fn address(&self, member: u64) -> Option<&str> {

@@ -11,7 +11,8 @@ use lessor::backend::{Backend, RedbBackend};
 use lessor::driver::LogEvent;
 use lessor::{LogIndex, MemberId};
 
-use crate::codec::{self, to_postcard, to_protobuf};
+use crate::codec::{self, to_postcard};
+use crate::identity::Stores;
 use crate::storage::disk as store;
 use crate::storage::files::SystemFiles;
 use crate::storage::journal_file::BesideStore;
@@ -86,28 +87,8 @@ fn a_log_of_a_newer_format_is_refused() {
 }
 
 #[test]
-fn protocol_4_keeps_its_bytes_and_their_meaning() {
-    for (kind, bytes, expected) in frames("a143d00/wire.txt") {
-        if kind == "hello" {
-            let hello = Hello::of_admin(codec::OLDEST_PROTOCOL, "leases", MemberId(2));
-            assert_eq!(hello.encode(), [&b"lessor-raft\0"[..], &bytes].concat());
-        } else {
-            assert_eq!(transcode(&kind, &bytes), Some((bytes, expected)));
-        }
-    }
-}
-
-#[test]
-fn protocol_5_keeps_its_bytes_and_their_meaning() {
-    for (kind, bytes, expected) in frames("protocol-5.txt") {
-        assert_eq!(transcode(&kind, &bytes), Some((bytes, expected)));
-    }
-}
-
-#[test]
-fn protocols_6_to_8_keep_their_bytes_and_meaning() {
-    let names = ["protocol-6.txt", "protocol-7.txt", "protocol-8.txt"];
-    for (kind, bytes, expected) in names.into_iter().flat_map(frames) {
+fn protocol_8_keeps_its_bytes_and_their_meaning() {
+    for (kind, bytes, expected) in frames("protocol-8.txt") {
         let again =
             if kind == "hello" { transcode_hello(&bytes) } else { transcode(&kind, &bytes) };
         assert_eq!(again, Some((bytes, expected)));
@@ -115,13 +96,15 @@ fn protocols_6_to_8_keep_their_bytes_and_meaning() {
 }
 
 #[test]
-fn the_frames_of_e71565a_keep_their_bytes_and_their_meaning() {
-    for name in ["e71565a/wire-4.txt", "e71565a/wire-5.txt"] {
-        for (kind, bytes, expected) in frames(name) {
-            let again =
-                if kind == "hello" { transcode_hello(&bytes) } else { transcode(&kind, &bytes) };
-            assert_eq!(again, Some((bytes, expected)));
-        }
+fn messages_of_older_protocols_are_outdated() {
+    let stores = Stores::default();
+    let of_protocol = |protocol| codec::encode_parts(&stores, &[protocol, 0], None);
+    // Protocol 4 has no header.
+    for bytes in [to_postcard(&stores), of_protocol(5), of_protocol(7)] {
+        assert!(codec::decode(&bytes).is_none() && codec::is_outdated(&bytes), "{bytes:02x?}");
+    }
+    for bytes in [8, 9].map(of_protocol) {
+        assert!(codec::decode(&bytes).is_some() && !codec::is_outdated(&bytes), "{bytes:02x?}");
     }
 }
 
@@ -189,10 +172,7 @@ fn transcode_hello(bytes: &[u8]) -> Option<(Vec<u8>, String)> {
 }
 
 /// Decodes a frame, and returns its re-encoded bytes and its meaning.
-#[expect(
-    clippy::wildcard_enum_match_arm,
-    reason = "the fixture of protocol 4 has its own words for some"
-)]
+#[expect(clippy::wildcard_enum_match_arm, reason = "the fixture has its own words for some")]
 pub(crate) fn transcode(kind: &str, bytes: &[u8]) -> Option<(Vec<u8>, String)> {
     Some(match kind {
         "call" => {
@@ -211,26 +191,14 @@ pub(crate) fn transcode(kind: &str, bytes: &[u8]) -> Option<(Vec<u8>, String)> {
                 Reply::Status(status) => serde_json::to_string(&status.map(Status::from)).unwrap(),
                 reply => format!("{reply:?}"),
             };
-            // Earlier protocols lack these fields.
-            let absent =
-                [",\"state\":null", ",\"last_term\":null,\"last_index\":null", ", stores: []"];
-            (bytes, absent.iter().fold(meaning, |meaning, field| meaning.replace(field, "")))
+            (bytes, meaning)
         }
         _ => {
-            let codec::Envelope { stores, protocol, control, card, claim, message } =
-                codec::decode(bytes)?;
-            let bytes = match (protocol, &control, &card) {
-                (4, None, None) => {
-                    [to_postcard(&stores), message.as_ref().map(to_protobuf).unwrap_or_default()]
-                        .concat()
-                }
-                _ => {
-                    let mut header = to_postcard(&(protocol, &control));
-                    header.extend(card.iter().flat_map(to_postcard));
-                    header.extend(claim.iter().flat_map(to_postcard));
-                    codec::encode_parts(&stores, &header, message.as_ref())
-                }
-            };
+            let codec::Envelope { stores, control, card, claim, message } = codec::decode(bytes)?;
+            let mut header = to_postcard(&(codec::PROTOCOL, &control));
+            header.extend(card.iter().flat_map(to_postcard));
+            header.extend(claim.iter().flat_map(to_postcard));
+            let bytes = codec::encode_parts(&stores, &header, message.as_ref());
             let control = control.map(|control| format!("{control:?}")).unwrap_or_default();
             let card = card.map(|card| format!("{card:?}")).unwrap_or_default();
             let claim = claim.map(|claim| format!("{claim:?}")).unwrap_or_default();

@@ -13,11 +13,8 @@ use crate::transport::frame::tests::pipe;
 use crate::transport::handshake::Hello;
 
 fn mutants(prepare: fn(Vec<u8>) -> Vec<u8>) -> impl Iterator<Item = Vec<u8>> {
-    let corpus = ["a143d00/wire.txt", "protocol-5.txt", "protocol-7.txt"]
-        .into_iter()
-        .flat_map(frames)
-        .map(|frame| frame.1);
-    let hello = Hello::of_admin(codec::PROTOCOL, "leases", MemberId(2)).encode();
+    let corpus = frames("protocol-8.txt").into_iter().map(|frame| frame.1);
+    let hello = Hello::of_admin("leases", MemberId(2)).encode();
     mutants_of(corpus.chain([hello]).map(prepare).collect())
 }
 
@@ -104,6 +101,8 @@ fn groups_are_rejected_at_every_level() {
     ];
     for message in messages {
         assert!(<raft::eraftpb::Message as protobuf::Message>::parse_from_bytes(&message).is_ok());
-        assert!(codec::decode(&[to_postcard(&Stores::default()), message].concat()).is_none());
+        let header = codec::encode(&Stores::default(), None, None);
+        assert!(codec::decode(&header).is_some());
+        assert!(codec::decode(&[header, message].concat()).is_none());
     }
 }

@@ -70,13 +70,12 @@ pub struct Status {
     pub applied: LogIndex,
     /// All members if this member leads, and otherwise empty.
     pub members: Vec<GroupMember>,
-    /// The member's own state, as far as it knows. `None` from a member of protocol 4.
-    pub state: Option<MemberState>,
-    /// The term of the last entry in the member's log, committed or not. `None` from a member of release 0.1.3 or
-    /// earlier.
-    pub last_term: Option<Term>,
+    /// The member's own state, as far as it knows.
+    pub state: MemberState,
+    /// The term of the last entry in the member's log, committed or not.
+    pub last_term: Term,
     /// The index of that entry. The log with the highest term, and then index, is the most complete.
-    pub last_index: Option<LogIndex>,
+    pub last_index: LogIndex,
 }
 
 /// The stages in the life of a member, in order. Members that bootstrap a group start as voters.

@@ -84,7 +84,6 @@ pub use redb;
 #[doc(hidden)]
 pub mod machine {
     pub use crate::advice::{Advice, Diagnosis, Reader};
-    pub use crate::codec::to_oldest_protocol;
     pub use crate::open::open_on;
     pub use crate::peer::{SavedLog, Stats};
     pub use crate::recovery::{Recovery, detach};

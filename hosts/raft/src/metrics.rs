@@ -155,9 +155,9 @@ mod tests {
                         committed: LogIndex(9),
                         applied: LogIndex(8),
                         members: Vec::new(),
-                        state: None,
-                        last_term: None,
-                        last_index: None,
+                        state: crate::MemberState::Voter,
+                        last_term: Term(0),
+                        last_index: LogIndex(0),
                     },
                     Stats {
                         disk_stalls: term,

@@ -22,7 +22,7 @@ pub struct Roster {
     pub members: Vec<RosterEntry>,
     /// IDs that a new store cannot take: they were removed, or another store has used them without joining.
     pub retired: Vec<MemberId>,
-    /// The random IDs of the group's stores. Empty before protocol 7.
+    /// The random IDs of the group's stores.
     pub(crate) stores: Vec<u32>,
 }
 

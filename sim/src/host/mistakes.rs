@@ -74,7 +74,7 @@ impl Operator {
             AdminCall::WrongProtocol => return self.speak_wrong_protocol(at).await,
             AdminCall::Flood => return self.flood(at).await,
             AdminCall::AskIfRemoved => {
-                let state = admin.status().await.ok().and_then(|status| status.state);
+                let state = admin.status().await.ok().map(|status| status.state);
                 return (state == Some(MemberState::Removed)).then_some(()).ok_or(None);
             }
         };

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use lessor::MemberId;
 use lessor::backend::RedbBackend;
 use lessor::driver::{Forward, Handle};
-use lessor_raft::machine::{Server, Spools, Startup, to_oldest_protocol};
+use lessor_raft::machine::{Server, Spools, Startup};
 use lessor_raft::{Config, Group, OpenError, RaftError, RaftLog, Remedy, Transport};
 use tokio::sync::Semaphore;
 
@@ -69,8 +69,7 @@ pub(super) fn open(mut seat: LogSeat) -> Result<Box<dyn AnyLog>, HostError> {
         process.server = Some(server);
         (log.group(), Box::new(log))
     } else {
-        let transport = Datagrams { network: seat.network(), member, legacy: tuning.legacy };
-        let log = RaftLog::open(seat.runtime(), transport, database, startup.settings, tick)?;
+        let log = RaftLog::open(seat.runtime(), seat.network(), database, startup.settings, tick)?;
         let log =
             log.with_max_log_bytes(tuning.max_log_bytes).with_request_timeout(request_timeout);
         (log.group(), Box::new(log))
@@ -104,25 +103,6 @@ pub(super) fn remedy_of(error: &HostError) -> Option<Remedy> {
     let of_start = || error.downcast_ref().map(OpenError::remedy);
     let of_log = || error.downcast_ref().map(RaftError::remedy);
     error.downcast_ref().map(Remedy::of).or_else(of_start).or_else(of_log)
-}
-
-/// A custom transport. It converts all messages to and from the legacy member to protocol 4.
-struct Datagrams {
-    network: Network,
-    member: MemberId,
-    legacy: Option<MemberId>,
-}
-
-impl Transport for Datagrams {
-    fn send(&mut self, to: MemberId, message: Vec<u8>) {
-        let is_legacy = self.legacy.is_some_and(|legacy| [self.member, to].contains(&legacy));
-        let converted = is_legacy.then(|| to_oldest_protocol(&message)).flatten();
-        self.network.send(to, converted.unwrap_or(message));
-    }
-
-    async fn recv(&mut self) -> (MemberId, Vec<u8>) {
-        self.network.recv().await
-    }
 }
 
 impl Transport for Network {

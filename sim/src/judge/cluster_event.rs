@@ -128,8 +128,6 @@ pub struct Health {
     /// How long a member may take to receive the whole log.
     pub transfer: Duration,
     pub max_log_bytes: u64,
-    /// Whether a member speaks protocol 4. Such a cluster is never connected, unimpaired or settled.
-    pub is_mixed: bool,
 }
 
 impl Health {

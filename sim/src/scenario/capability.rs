@@ -131,11 +131,7 @@ impl Script {
             Need::Replication => self.log_name != PartName::LOCAL,
             Need::ModelledLog => self.log_name == PartName::MODELLED,
             Need::Raft => self.log_name == PartName::RAFT,
-            Need::Streams => {
-                self.runs_raft_host()
-                    && !self.deployment.datagrams
-                    && self.deployment.legacy.is_none()
-            }
+            Need::Streams => self.runs_raft_host() && !self.deployment.datagrams,
             Need::Datagrams => !self.offers(&[Need::Streams]),
             Need::LogInStore => self.log_is_in_store(),
             Need::BuiltInHost => self.host == PartName::DRIVER,

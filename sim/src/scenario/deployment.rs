@@ -29,8 +29,6 @@ pub(crate) struct Settings {
     pub(crate) election_ticks: u32,
     /// Whether Raft uses a custom `Transport`, which duplicates and reorders messages as the trait allows.
     pub(crate) datagrams: bool,
-    /// A member that sends and reads only the messages of protocol 4. Setting it implies `datagrams`.
-    pub(crate) legacy: Option<MemberId>,
     pub(crate) knobs: knobs::Values,
 }
 
@@ -49,6 +47,7 @@ pub(crate) struct Keys {
     keep: Option<u64>,
     election_ticks: Option<ElectionTicks>,
     datagrams: Option<bool>,
+    /// Old files have it in place of `datagrams`.
     legacy: Option<MemberId>,
     #[serde(default, skip_serializing_if = "knobs::Values::is_empty")]
     knobs: knobs::Values,
@@ -98,8 +97,7 @@ impl Settings {
             keep: keys.keep.unwrap_or(20 + random.next_u64() % 200),
             max_log_bytes: keys.max_log_bytes.unwrap_or((256 << 10) << (random.next_u64() % 8)),
             election_ticks: keys.election_ticks.map_or(ELECTION_TICKS, |ticks| ticks.0),
-            datagrams: keys.datagrams.unwrap_or(false),
-            legacy: keys.legacy,
+            datagrams: keys.datagrams.unwrap_or(false) || keys.legacy.is_some(),
             knobs: keys.knobs,
         }
     }
@@ -138,7 +136,7 @@ impl Settings {
             election_ticks: (self.election_ticks != ELECTION_TICKS)
                 .then_some(ElectionTicks(self.election_ticks)),
             datagrams: self.datagrams.then_some(true),
-            legacy: self.legacy,
+            legacy: None,
             knobs: self.knobs.clone(),
         }
     }

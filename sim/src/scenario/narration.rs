@@ -29,13 +29,10 @@ impl Script {
         let mut lines = vec![self.describe_parts(true, true)];
         if self.offers(&[Need::Raft]) {
             let transport = if self.offers(&[Need::Streams]) { "TCP" } else { "datagrams" };
-            let legacy =
-                deployment.legacy.map(|member| format!("; member {member} speaks protocol 4"));
             let keep = deployment.keep;
             let bytes = deployment.max_log_bytes;
-            let legacy = legacy.unwrap_or_default();
             lines.push(format!(
-                "Raft runs over {transport}, and keeps {keep} entries or {bytes} bytes{legacy}"
+                "Raft runs over {transport}, and keeps {keep} entries or {bytes} bytes"
             ));
         }
         lines.extend(write::settings_in_words(self));

@@ -113,7 +113,6 @@ impl World {
             voters: voters.len(),
             changing: changing.len(),
             max_log_bytes: self.scenario.deployment.max_log_bytes,
-            is_mixed: self.scenario.deployment.legacy.is_some(),
             ..Health::default()
         };
         let any_stopping = members.iter().any(|member| self.is_stopping(*member));

@@ -113,9 +113,6 @@ fn unknown_fault_or_parameter_rejected() {
         let error = testbed().validate(&scenario(inject)).unwrap_err().to_string();
         assert!(error.contains("line 6") && error.contains(hint), "{error}");
     }
-    let legacy = "schema = 3\nduration = '1s'\nlog.name = 'raft'\ndeployment.legacy = 4";
-    let error = testbed().validate(&Scenario::parse("x.toml", legacy).unwrap()).unwrap_err();
-    assert!(error.to_string().contains("there is no member 4"), "{error}");
 }
 
 #[test]

@@ -92,7 +92,7 @@ pub(crate) async fn check_token(config: &Config, roster: &Roster) -> Result<(), 
     if addresses.is_empty() {
         addresses.extend(raft.members.values().map(Some));
     }
-    // A peer checks the token before the member ID, also in earlier releases.
+    // A peer checks the token before the member ID.
     let ask = async |address: &String| config.admin(MemberId(0), address).status().await;
     let asked = join_all(addresses.iter().flatten().map(|address| ask(address))).await;
     let refusals =
@@ -138,11 +138,7 @@ async fn discover(config: &mut Config) -> Result<MemberId, Failure> {
             break (roster.clone(), replies);
         }
         let errors = Vec::from_iter(replies.values().filter_map(|reply| reply.as_ref().err()));
-        let is_older_release = errors
-            .iter()
-            .filter_map(|it| Refusal::of(it))
-            .any(|it| it.kind() == RefusalKind::OtherProtocol);
-        if !raft.joins || replies.is_empty() || is_older_release {
+        if !raft.joins || replies.is_empty() {
             return Ok(first);
         }
         if let Some(refusal) = errors.iter().find_map(|error| other_token(error)) {

@@ -172,7 +172,7 @@ impl Running {
             // the next start asks again.
             directory.set(JOURNAL, None).and_then(|()| directory.set(STORE, None))
         } else if rejected == Some(Rejected::Superseded)
-            || service.status().state == Some(MemberState::Removed)
+            || service.status().state == MemberState::Removed
         {
             directory.set(REMOVED, Some(""))
         } else {

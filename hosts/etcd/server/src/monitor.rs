@@ -47,7 +47,7 @@ async fn follow_status(service: &Service, engine: &Engine) -> Result<(), Failure
             service.set_health(Err(Error::NoLeader));
         }
         service.set_leader_lost(leaderless > service.config.leader_grace());
-        let is_removed = status.state == Some(MemberState::Removed);
+        let is_removed = status.state == MemberState::Removed;
         service.set_status(status);
         if is_removed {
             let message = "this member was removed from the cluster; once `lessor-raft status` shows a leader among the others, delete its data directory";
@@ -121,7 +121,7 @@ async fn probe(service: &Service, engine: &Engine) -> Infallible {
 }
 
 async fn votes(service: &Service, engine: &Engine) -> bool {
-    let is_voter = |status: Status| status.state == Some(MemberState::Voter);
+    let is_voter = |status: Status| status.state == MemberState::Voter;
     // The saved status may be a probe interval old.
     is_voter(service.status()) || engine.group.status().await.is_ok_and(is_voter)
 }

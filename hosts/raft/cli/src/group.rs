@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use lessor::MemberId;
-use lessor_raft::{Admin, AdminError, GroupError, Refusal, RefusalKind, Roster, Security, Tls};
+use lessor_raft::{Admin, AdminError, GroupError, Roster, Security, Tls};
 use tokio::time::{sleep, timeout};
 
 use crate::Failure;
@@ -137,12 +137,7 @@ impl Group {
                 was_voter.get_or_init(|| members.iter().any(|of| of.member == id && of.votes));
             }
             if let Some((_, address, _)) = listed {
-                match admin.register(id, address).await {
-                    Err(AdminError::Connection(error))
-                        if Refusal::of(&error)
-                            .is_some_and(|it| it.kind() == RefusalKind::OtherProtocol) => {}
-                    registered => registered?,
-                }
+                admin.register(id, address).await?;
             }
             admin.add(id).await
         };

@@ -48,7 +48,7 @@ impl Names {
     pub(crate) fn check_removed(&self, member: &str) -> Result<(), String> {
         let id = self.id(member);
         let is_listed = self.listed.iter().any(|(name, _)| name == member);
-        // Members of 0.1.1 have no roster.
+        // Without a roster, only the command line shows that the member exists.
         if !self.newest.as_ref().map_or(is_listed, |roster| roster.retired.contains(&id)) {
             return Err(format!(
                 "the group knows no member {member:?}; check its name or ID with `lessor-raft status`"

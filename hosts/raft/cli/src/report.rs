@@ -40,16 +40,16 @@ pub(crate) fn as_table(found: &[Found]) -> String {
         let seen = of_leader.iter().find(|other| other.member == *member);
         let role = match seen {
             _ if leader == Some(*member) => "leader",
-            _ if status.state == Some(MemberState::Removed) => "removed",
+            _ if status.state == MemberState::Removed => "removed",
             Some(seen) if !seen.votes => "learner",
-            None if status.state == Some(MemberState::Joining) => "joining",
+            None if status.state == MemberState::Joining => "joining",
             Some(_) | None => "follower",
         };
         let behind = seen.map_or("-".to_owned(), |seen| seen.behind.to_string());
         let term = status.term.0.to_string();
         let applied = status.applied.0.to_string();
-        let last_term = status.last_term.map_or("-".to_owned(), |term| term.to_string());
-        let last_index = status.last_index.map_or("-".to_owned(), |index| index.0.to_string());
+        let last_term = status.last_term.to_string();
+        let last_index = status.last_index.0.to_string();
         let numbers = columns([&term, &applied, &behind, &last_term, &last_index]);
         table += &format!("{member:<digits$}  {address:<width$}  {role:<8}  {numbers}\n");
     }

@@ -5,7 +5,7 @@ use lessor::MemberId;
 use raft::INVALID_ID;
 
 use super::encounter::Dispute;
-use super::{Output, Peer, Tick, compat};
+use super::{Output, Peer, Tick};
 use crate::RaftError;
 use crate::codec::{Card, Envelope, Notice};
 use crate::identity::{Standing, Store};
@@ -39,9 +39,6 @@ impl Peer {
     /// Why this member must stop.
     pub(super) fn admit(&mut self, from: MemberId, envelope: &Envelope) -> Result<bool, RaftError> {
         let own = self.settings.member.0;
-        if compat::is_fence(envelope) {
-            return self.handle_legacy_fence(from, envelope).map(|()| false);
-        }
         if envelope.refused().is_some_and(|store| !store.is_same_start(&self.own_store())) {
             return Ok(false);
         }
@@ -132,11 +129,7 @@ impl Peer {
             self.save_stores();
             self.announce_stores();
         }
-        self.contacts.handle_accepted(
-            from.0,
-            envelope.protocol,
-            self.now + self.election_timeout(),
-        );
+        self.contacts.handle_accepted(from.0, self.now + self.election_timeout());
         self.stake_presence(from.0);
         let Some(card) = &envelope.card else { return };
         if let Some(claim) = &envelope.claim {

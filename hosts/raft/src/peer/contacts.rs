@@ -1,11 +1,10 @@
-//! The senders of messages: when they were heard, which protocol they speak, and where they say they are.
+//! The senders of messages: when they were heard, and where they say they are.
 
 use std::collections::BTreeMap;
 
 use tracing::warn;
 
 use super::Tick;
-use crate::codec::CHUNK_PROTOCOL;
 
 /// The time before a warning is repeated: a minute at the default tick.
 const WARNING_INTERVAL: Tick = 600;
@@ -15,7 +14,6 @@ pub(super) struct Contacts(BTreeMap<u64, Contact>);
 
 #[derive(Default)]
 struct Contact {
-    protocol: u16,
     address: Option<String>,
     heard_until: Tick,
     refuses_until: Tick,
@@ -25,9 +23,8 @@ struct Contact {
 }
 
 impl Contacts {
-    pub(super) fn handle_accepted(&mut self, from: u64, protocol: u16, heard_until: Tick) {
+    pub(super) fn handle_accepted(&mut self, from: u64, heard_until: Tick) {
         let contact = self.0.entry(from).or_default();
-        contact.protocol = protocol;
         contact.heard_until = heard_until;
         contact.refuses_until = 0;
     }
@@ -68,9 +65,5 @@ impl Contacts {
 
     pub(super) fn address(&self, member: u64) -> Option<&str> {
         self.0.get(&member)?.address.as_deref()
-    }
-
-    pub(super) fn is_upgraded(&self, member: u64) -> bool {
-        self.0.get(&member).is_some_and(|contact| contact.protocol >= CHUNK_PROTOCOL)
     }
 }

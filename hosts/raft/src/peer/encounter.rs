@@ -5,7 +5,7 @@ use raft::INVALID_ID;
 
 use super::stakes::stake_without;
 use super::verdict::{Encounter, Relation, Side, Verdict, decide};
-use super::{Output, Peer, Tick, compat};
+use super::{Output, Peer, Tick};
 use crate::codec::{Card, Envelope, Notice};
 use crate::identity::{Mismatch, Standing};
 use crate::stake::Stake;
@@ -30,16 +30,15 @@ impl Peer {
         envelope: &Envelope,
         mismatch: Mismatch,
     ) -> Result<(), RaftError> {
-        let Some(card) = envelope.card.clone().or_else(|| compat::infer_card(envelope)) else {
+        let Some(card) = &envelope.card else {
             // The sender's next gossip has a card.
             return Ok(());
         };
-        let relation = self.relation(envelope, &card, mismatch);
-        let fence = self.legacy_fence(from, envelope, &card, relation);
+        let relation = self.relation(envelope, card, mismatch);
         if let Some(relation) = relation {
             let stake = self.stake_of(envelope, relation);
             let mut encounter = self.encounter(relation, Side { standing: card.standing, stake });
-            encounter.is_dialled = self.is_dialled(from, envelope, &card, mismatch);
+            encounter.is_dialled = self.is_dialled(from, envelope, card, mismatch);
             if relation != Relation::Newer {
                 encounter.is_contested = self.is_expected(envelope, encounter);
             } else if let Some(voter) = self.displaced_voter(from, envelope) {
@@ -59,14 +58,14 @@ impl Peer {
             && self.may_notify(from)
         {
             let refusal = Some(Notice::Refusal(*store));
-            let reply = fence.unwrap_or_else(|| self.encode_gossip(from.0, refusal));
+            let reply = self.encode_gossip(from.0, refusal);
             self.outbox.push(Output::Reply(from, reply));
         }
         Ok(())
     }
 
     /// An encounter with a process that this member has not dialled, and that contests nothing.
-    pub(super) fn encounter(&self, relation: Relation, other: Side) -> Encounter {
+    fn encounter(&self, relation: Relation, other: Side) -> Encounter {
         let stake = self.stakes.own();
         let standing = if stake == Stake::Nothing && self.founding.origin.is_none() {
             Standing::Empty
@@ -80,7 +79,7 @@ impl Peer {
     }
 
     /// Carries out the verdict on a refused process.
-    pub(super) fn meet(&mut self, from: MemberId, encounter: Encounter) -> Result<(), RaftError> {
+    fn meet(&mut self, from: MemberId, encounter: Encounter) -> Result<(), RaftError> {
         let verdict = decide(encounter);
         let mut warning = warning(encounter);
         let stops = match verdict {
@@ -185,7 +184,7 @@ impl Peer {
                 && card.standing == Standing::Serving
                 && envelope.is_for(self.settings.member.0);
         }
-        envelope.may_be_reply()
+        envelope.refused().is_some()
             && self.voters().votes(from.0)
             && !self.is_running(from.0)
             && self.stands_in_for(from.0, from, envelope)
@@ -218,7 +217,7 @@ impl Peer {
         let is_displaced = |voter: &u64| self.stands_in_for(*voter, from, envelope);
         let voter = self.voters().members.voters.iter().copied().find(is_displaced)?;
         let is_absent = voter != self.settings.member.0 && !self.is_running(voter);
-        (envelope.may_be_reply() && is_absent).then_some(voter)
+        (envelope.refused().is_some() && is_absent).then_some(voter)
     }
 
     /// Whether the sender's group expects one of its members where this member runs.

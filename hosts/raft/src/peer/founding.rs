@@ -25,8 +25,6 @@ pub(crate) struct Founding {
     pub(crate) is_upkeep: Option<fn(&Command) -> bool>,
     /// See [`Config::recovery_tag`](crate::Config::recovery_tag).
     pub(crate) tag: u64,
-    /// Whether this process has met an older group, on an earlier release, that was serving or had started first.
-    pub(super) has_met_incumbent: bool,
     /// Whether this restored store has an index that no other founder's store has.
     pub(crate) has_unique_index: bool,
     pub(crate) requires_all: bool,

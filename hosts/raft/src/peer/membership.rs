@@ -137,9 +137,9 @@ impl Peer {
             committed: LogIndex(self.node.raft.raft_log.committed),
             applied: self.applied,
             members: self.members().unwrap_or_default(),
-            state: Some(self.state()),
-            last_term: Some(Term(self.node.raft.raft_log.last_term())),
-            last_index: Some(LogIndex(self.node.raft.raft_log.last_index())),
+            state: self.state(),
+            last_term: Term(self.node.raft.raft_log.last_term()),
+            last_index: LogIndex(self.node.raft.raft_log.last_index()),
         }
     }
 

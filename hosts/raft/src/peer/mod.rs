@@ -36,7 +36,6 @@ use crate::{MemberState, RaftError, Settings};
 
 mod admission;
 mod bootstrap;
-mod compat;
 mod contacts;
 mod election;
 mod encounter;
@@ -59,6 +58,8 @@ mod verdict;
 pub(crate) type Tick = u64;
 
 type Node = RawNode<Cache>;
+
+const OUTDATED: &str = "ignoring a member of a release before 0.1.5; upgrade all members to 0.1.10 first, and then to this release";
 
 pub(crate) struct Peer {
     node: Node,
@@ -276,7 +277,11 @@ impl Peer {
     pub(crate) fn handle_message(&mut self, from: MemberId, bytes: &[u8]) -> Result<(), RaftError> {
         self.largest_message = self.largest_message.max(bytes.len() as u64);
         let Some(envelope) = codec::decode(bytes) else {
-            debug!(member = from.0, "dropped a malformed message");
+            if codec::is_outdated(bytes) {
+                self.contacts.warn(self.now, from.0, OUTDATED);
+            } else {
+                debug!(member = from.0, "dropped a malformed message");
+            }
             return Ok(());
         };
         if !self.admit(from, &envelope)? {
@@ -345,7 +350,7 @@ impl Peer {
         match result {
             JobResult::Encoded(image) => {
                 let replication = self.leader.as_ref().map(|leader| &leader.replication);
-                sender.handle_encoded(self.now, node, replication, &self.contacts, image);
+                sender.handle_encoded(self.now, node, replication, image);
             }
             JobResult::Read { transfer, offset, data } => {
                 sender.handle_read(node, transfer, offset, data, outbox);
@@ -522,8 +527,6 @@ impl Peer {
     }
 
     fn step_heartbeat(&mut self, heartbeat: Message) {
-        // A leader of protocol 4 resends entries for each response, so responses to it wait for the pending saves.
-        let skips_disk = self.contacts.is_upgraded(heartbeat.from);
         // A heartbeat announces each commit. A response to it would tell the leader nothing that an earlier response in
         // this tick has not.
         let is_announcement = heartbeat.context.is_empty()
@@ -532,8 +535,7 @@ impl Peer {
         let _ = self.node.step(heartbeat);
         let is_response = |last: &mut Message| last.msg_type == MessageType::MsgHeartbeatResponse;
         // The response says nothing about entries, so only term and vote must be durable.
-        if skips_disk
-            && let Some(response) = self.node.raft.msgs.pop_if(is_response)
+        if let Some(response) = self.node.raft.msgs.pop_if(is_response)
             && self.persistence.has_term(response.term)
             && !is_announcement
         {

@@ -62,7 +62,7 @@ impl Outbox {
     }
 
     pub(super) fn send(&mut self, message: &Message) {
-        let is_bulk = matches!(message.msg_type, MessageType::MsgAppend | MessageType::MsgSnapshot);
+        let is_bulk = message.msg_type == MessageType::MsgAppend;
         let send = if is_bulk { Output::SendBulk } else { Output::Send };
         self.push(send(MemberId(message.to), codec::encode(&self.stores, None, Some(message))));
     }

@@ -8,7 +8,6 @@ use lessor::{MemberId, StateAt};
 use raft::{ProgressState, SnapshotStatus};
 use tracing::{info, warn};
 
-use super::contacts::Contacts;
 use super::outbox::Outbox;
 use super::replication::{Replication, is_within, progress};
 use super::{Node, Tick};
@@ -37,9 +36,6 @@ enum Source {
 struct Transfer {
     header: SnapshotHeader,
     spool: Spool,
-    /// False for a follower of protocol 4, which receives a snapshot as one message and acknowledges only its
-    /// installation.
-    is_chunked: bool,
     attempt: u64,
     sent: u64,
     acked: u64,
@@ -98,10 +94,8 @@ impl SnapshotSender {
                 "the entries after it outgrew twice `max_log_bytes`; raise that, or write less"
             } else if !is_within(now, replication.responded(id), 10 * timeout) {
                 "the member does not respond"
-            } else if !transfer.is_chunked && transfer.idle > 3 * timeout {
-                "the member did not acknowledge it"
             } else {
-                if transfer.is_chunked && transfer.idle > 1 {
+                if transfer.idle > 1 {
                     outbox.send_control(id, &transfer.chunk(transfer.sent, Vec::new()));
                 }
                 return true;
@@ -127,7 +121,6 @@ impl SnapshotSender {
         now: Tick,
         node: &mut Node,
         replication: Option<&Replication>,
-        contacts: &Contacts,
         image: io::Result<Image>,
     ) {
         self.source = Source::Idle;
@@ -151,7 +144,6 @@ impl SnapshotSender {
             let transfer = Transfer {
                 header: SnapshotHeader { id, index, term, voters, learners, len, leases_len },
                 spool: spool.clone(),
-                is_chunked: contacts.is_upgraded(member),
                 attempt: 0,
                 sent: 0,
                 acked: 0,
@@ -166,7 +158,7 @@ impl SnapshotSender {
     pub(super) fn fill_windows(&mut self, limits: LogLimits, outbox: &mut Outbox) {
         for transfer in self.transfers.values_mut().filter(|transfer| transfer.pending_reads == 0) {
             let total = transfer.header.len;
-            let len = if transfer.is_chunked { limits.message() } else { total };
+            let len = limits.message();
             while transfer.sent < total.min(transfer.acked + limits.window()) {
                 let spool = transfer.spool.clone();
                 let offset = transfer.sent;
@@ -191,10 +183,7 @@ impl SnapshotSender {
         match data {
             // The transfer was rewound while this chunk was being read.
             Ok(_) if offset >= transfer.sent => {}
-            Ok(data) if transfer.is_chunked => {
-                outbox.send_control(to, &transfer.chunk(offset, data));
-            }
-            Ok(data) => outbox.send(&transfer.header.message(node.raft.id, to, data.into())),
+            Ok(data) => outbox.send_control(to, &transfer.chunk(offset, data)),
             Err(error) => {
                 warn!(member = to, %error, "cannot read a spooled snapshot");
                 node.report_snapshot(to, SnapshotStatus::Failure);
@@ -220,9 +209,9 @@ impl SnapshotSender {
     }
 
     pub(super) fn check(&self, limits: LogLimits) {
-        for Transfer { header, is_chunked, sent, acked, .. } in self.transfers.values() {
+        for Transfer { header, sent, acked, .. } in self.transfers.values() {
             assert!(acked <= sent && *sent <= header.len && header.id.1 <= self.started);
-            assert!(!is_chunked || sent - acked < limits.window() + limits.message());
+            assert!(sent - acked < limits.window() + limits.message());
         }
     }
 }

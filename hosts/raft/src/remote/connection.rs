@@ -29,11 +29,10 @@ pub(super) async fn serve(
     server: &ClientServer,
     engine: &dyn Engine,
     view: View,
-    protocol: u16,
 ) -> io::Error {
     let large_replies = Semaphore::new(1);
     let (replies, mut queued) = mpsc::channel(knobs::QUEUED_REPLIES.get());
-    let client = Client { server, engine, protocol, replies, large_replies: &large_replies };
+    let client = Client { server, engine, replies, large_replies: &large_replies };
     tokio::select! {
         biased;
         Err(error) = writer.send_loop(&mut queued, identity::<Frame<'_>>) => error,
@@ -45,7 +44,6 @@ pub(super) async fn serve(
 struct Client<'a> {
     server: &'a ClientServer,
     engine: &'a dyn Engine,
-    protocol: u16,
     replies: mpsc::Sender<Frame<'a>>,
     /// One reply of unbounded size is built or buffered at a time.
     large_replies: &'a Semaphore,
@@ -141,7 +139,7 @@ impl<'a> Client<'a> {
                 Reply::Response(id, Err(RequestError::NotPrimary { leader: None }))
             }
             Ok(response) => Reply::Response(id, response),
-            Err(why) => Reply::rejection(self.protocol, id, &why),
+            Err(why) => Reply::rejection(id, &why),
         };
         self.send(&reply, turn).await
     }

@@ -1,7 +1,5 @@
 //! Client protocol 2: postcard in the transport's frames. A client sends a [`hello`] and then [`Call`]s with IDs; a member
 //! sends a [`welcome`] and then [`Reply`]s, in any order. A change needs a new version and a fixture.
-//!
-//! Protocol 2 gives each refusal a kind. Its handshake appends fields that protocol 1 ignores, so either side may be the older.
 
 use lessor::driver::proxy::{QUEUES, Scope};
 use lessor::driver::{Rejection, RejectionKind, WatchEvent};
@@ -13,8 +11,7 @@ use crate::knobs;
 use crate::limits::MAX_WATCH_KEY_BYTES;
 
 const MAGIC: &[u8] = b"lessor-client\0";
-const OLDEST: u16 = 1;
-const NEWEST: u16 = 2;
+const PROTOCOL: u16 = 2;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Call {
@@ -29,14 +26,17 @@ pub(super) enum Reply {
     /// The member's view has changed.
     View(View),
     Response(u64, Result<Response, RequestError>),
-    /// Protocol 1's form of `Rejected`.
-    Refused(u64, String),
+    /// Keeps the numbers of the later variants.
+    Unused(Never),
     Event(u64, LogIndex, EventRecord),
     /// The watch has missed events, and has ended.
     Lagged(u64),
     /// The request is not allowed, for this reason. Nothing was done.
     Rejected(u64, KindRecord, String),
 }
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Never {}
 
 /// The kinds of rejection that a member sends.
 #[derive(Debug, Serialize, Deserialize)]
@@ -69,26 +69,34 @@ pub(super) enum EventRecord {
     Revoked(Item, LeaseId),
 }
 
-/// Encodes a client's hello. If it names a group, only a member of that group accepts it.
+/// Encodes a client's hello: its oldest protocol, a group, and its newest protocol. If it names a group, only a member
+/// of that group accepts it.
 pub(super) fn hello(group: Option<&str>) -> Vec<u8> {
-    [MAGIC, &to_postcard(&(OLDEST, group, NEWEST))].concat()
+    [MAGIC, &to_postcard(&(PROTOCOL, group, PROTOCOL))].concat()
 }
 
-/// Returns the newest protocol that both sides have, or why a member of `group` refuses a hello.
-pub(super) fn check_hello(frame: &[u8], group: &str) -> Result<u16, String> {
+/// Returns why a member of `group` refuses a hello.
+pub(super) fn check_hello(frame: &[u8], group: &str) -> Result<(), String> {
     let bytes = frame.strip_prefix(MAGIC).ok_or("this port is for clients; check the address")?;
-    let (oldest, bytes) = postcard::take_from_bytes::<u16>(bytes).unwrap_or_default();
-    if !(OLDEST..=NEWEST).contains(&oldest) {
-        return Err(format!(
-            "client protocol {oldest} is not supported, only {OLDEST} to {NEWEST}; upgrade the older side"
-        ));
+    let unsupported = |protocol: u16| {
+        format!(
+            "client protocol {protocol} is not supported, only {PROTOCOL}; upgrade the older side"
+        )
+    };
+    let (oldest, bytes) = postcard::take_from_bytes(bytes).unwrap_or_default();
+    if oldest > PROTOCOL {
+        return Err(unsupported(oldest));
     }
-    match postcard::take_from_bytes(bytes).map_err(|_| "malformed handshake")? {
-        (Some::<&str>(wanted), _) if wanted != group => {
-            Err(format!("this is a member of the group {group:.200}; check the addresses"))
-        }
-        (_, newest) => Ok(postcard::from_bytes(newest).unwrap_or(oldest).clamp(oldest, NEWEST)),
+    let (wanted, bytes): (Option<&str>, _) =
+        postcard::take_from_bytes(bytes).map_err(|_| "malformed handshake")?;
+    let newest = postcard::from_bytes(bytes).unwrap_or(oldest);
+    if newest < PROTOCOL {
+        return Err(unsupported(newest));
     }
+    if wanted.is_some_and(|wanted| wanted != group) {
+        return Err(format!("this is a member of the group {group:.200}; check the addresses"));
+    }
+    Ok(())
 }
 
 /// Encodes a member's response to a hello. A refusal begins with the same bytes in all versions.
@@ -101,21 +109,11 @@ pub(super) fn welcome(verdict: &Result<(MemberId, View), Rejection>) -> Vec<u8> 
 pub(super) fn decode_welcome(frame: &[u8]) -> Option<Result<(MemberId, View), Rejection>> {
     let (verdict, kind): (Result<_, String>, _) =
         postcard::take_from_bytes(frame.strip_prefix(MAGIC)?).ok()?;
-    Some(verdict.map_err(|why| match postcard::from_bytes::<KindRecord>(kind) {
-        Ok(kind) => kind.with(why),
-        Err(_) => classify_protocol_1(why, KindRecord::Incompatible),
-    }))
-}
-
-/// Only release 0.1.2 refuses without a kind, so these texts cannot change.
-pub(super) fn classify_protocol_1(why: String, otherwise: KindRecord) -> Rejection {
-    if why.starts_with("the quota of ") {
-        KindRecord::Quota.with(why)
-    } else if why.starts_with("this member has its most connections") {
-        KindRecord::Limit.with(why)
-    } else {
-        otherwise.with(why)
-    }
+    Some(
+        verdict.map_err(|why| {
+            postcard::from_bytes(kind).unwrap_or(KindRecord::Incompatible).with(why)
+        }),
+    )
 }
 
 impl KindRecord {
@@ -153,11 +151,8 @@ impl Call {
 }
 
 impl Reply {
-    pub(super) fn rejection(protocol: u16, id: u64, why: &Rejection) -> Self {
-        match protocol {
-            1 => Self::Refused(id, why.to_string()),
-            _ => Self::Rejected(id, KindRecord::of(why), why.to_string()),
-        }
+    pub(super) fn rejection(id: u64, why: &Rejection) -> Self {
+        Self::Rejected(id, KindRecord::of(why), why.to_string())
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {

@@ -2,7 +2,7 @@
 //!
 //! A member cannot distinguish lost entries from its own lag, and a watch that began too early would give a lock a
 //! stale view of its queue. So the client probes with a write: a new entry has a higher index than any that it has
-//! seen, unless entries were lost. The write is the grant of an empty lease, which members of every protocol serve and
+//! seen, unless entries were lost. The write is the grant of an empty lease, which every member serves and
 //! forward.
 
 use std::collections::BTreeSet;

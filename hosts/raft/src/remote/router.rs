@@ -13,9 +13,7 @@ use tokio::sync::oneshot;
 use tracing::warn;
 
 use super::caller::Caller;
-use super::protocol::{
-    Call, Cost, EventRecord, KindRecord, Load, Reply, ScopeRecord, View, classify_protocol_1,
-};
+use super::protocol::{Call, Cost, EventRecord, Load, Reply, ScopeRecord, View};
 use super::resync::Resync;
 use crate::limits::MAX_WATCH_KEY_BYTES;
 
@@ -160,9 +158,6 @@ impl Router {
                 self.retarget();
             }
             Reply::Response(wire_id, response) => self.respond(now, link, wire_id, response),
-            Reply::Refused(wire_id, why) => {
-                self.reject(link, wire_id, classify_protocol_1(why, KindRecord::Forbidden));
-            }
             Reply::Rejected(wire_id, kind, why) => self.reject(link, wire_id, kind.with(why)),
             Reply::Event(wire_id, index, event) => self.deliver(link, wire_id, index, event),
             Reply::Lagged(wire_id) => {

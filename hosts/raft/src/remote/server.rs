@@ -135,23 +135,23 @@ impl ClientServer {
         self.has_client.notify_one();
         let (mut connection, _): (Connection, _) = self.endpoint.secure_incoming(stream).await?;
         let hello = connection.reader.read(MAX_HANDSHAKE_BYTES).await?;
-        let protocol = protocol::check_hello(&hello, &self.group)
+        let checked = protocol::check_hello(&hello, &self.group)
             .map_err(|why| Rejection::new(RejectionKind::Incompatible, why));
-        let admitted = protocol.and_then(|protocol| {
+        let admitted = checked.and_then(|()| {
             let full = "this member has its most connections; close some, or raise its limit";
             let permit = self.connections.clone().try_acquire_owned();
-            Ok((protocol, permit.map_err(|_| Rejection::new(RejectionKind::Limit, full))?))
+            permit.map_err(|_| Rejection::new(RejectionKind::Limit, full))
         });
         let view = *lock(&self.view);
         let verdict = admitted.as_ref().map(|_| (self.member, view)).map_err(Clone::clone);
         connection.writer.send(&protocol::welcome(&verdict)).await?;
-        let (protocol, permit) = admitted.map_err(io::Error::other)?;
+        let permit = admitted.map_err(io::Error::other)?;
         let server = self.clone();
         self.platform().spawn_detached(Box::pin(async move {
             tokio::select! {
                 biased;
                 _ = server.open.acquire() => {}
-                error = connection::serve(connection, &server, &*engine, view, protocol) => {
+                error = connection::serve(connection, &server, &*engine, view) => {
                     debug!(%error, "a client's connection has ended");
                 }
             }

@@ -12,10 +12,12 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 use super::frame::Connection;
 use super::platform::{Platform, Stream, timeout};
 use super::resolver::Resolver;
-use crate::codec::{OLDEST_PROTOCOL, PROTOCOL, to_postcard};
+use crate::codec::{PROTOCOL, to_postcard};
 use crate::limits::MAX_HANDSHAKE_BYTES;
 
 const MAGIC: &[u8] = b"lessor-raft\0";
+/// Release 0.1.10 speaks [`PROTOCOL`], but announces this one or a later one. So each message's header decides.
+const OLDEST_HELLO: u16 = 4;
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The delay before each retry of a handshake that the peer cut off.
 const RETRY_DELAYS_MS: [u64; 5] = [5, 10, 20, 40, 80];
@@ -107,14 +109,13 @@ pub(crate) struct Hello {
     group: String,
     /// The sender's ID, or 0 for an admin client.
     pub(super) from: MemberId,
-    /// The receiver's ID. From protocol 6 on an admin client may give [`ANY_MEMBER`], and from 8 on so may gossip.
+    /// The receiver's ID. An admin client and gossip may give [`ANY_MEMBER`].
     pub(super) to: MemberId,
     /// Where peers reach the sender. An admin client has none, unless it runs in a member.
     pub(super) address: String,
     /// Whether calls follow, instead of Raft messages.
     pub(super) is_rpc: bool,
-    /// The store that the caller expects, if it knows one. Protocol 7 appends it to the frame, where earlier ones
-    /// ignore it.
+    /// The store that the caller expects, if it knows one. It is appended to the frame without a tag.
     #[serde(skip)]
     pub(super) callee: Option<Callee>,
 }
@@ -132,7 +133,7 @@ impl Hello {
         let group = group.to_owned();
         let address = address.to_owned();
         Self {
-            protocol: OLDEST_PROTOCOL,
+            protocol: PROTOCOL,
             group,
             from: member,
             to: member,
@@ -142,8 +143,8 @@ impl Hello {
         }
     }
 
-    pub(crate) fn of_admin(protocol: u16, group: &str, to: MemberId) -> Self {
-        Self { protocol, ..Self::of_member(group, MemberId(0), "").to(to, true) }
+    pub(crate) fn of_admin(group: &str, to: MemberId) -> Self {
+        Self::of_member(group, MemberId(0), "").to(to, true)
     }
 
     pub(crate) fn at(self, address: String) -> Self {
@@ -184,9 +185,9 @@ impl Hello {
             return Err("the handshake is not that of lessor-raft; check the address".into());
         };
         let protocol: u16 = postcard::from_bytes(bytes).unwrap_or_default();
-        if !(OLDEST_PROTOCOL..=PROTOCOL).contains(&protocol) {
+        if !(OLDEST_HELLO..=PROTOCOL).contains(&protocol) {
             return Err(format!(
-                "{OTHER_PROTOCOL}{protocol} is not supported, only {OLDEST_PROTOCOL} to {PROTOCOL}; upgrade the older side"
+                "{OTHER_PROTOCOL}{protocol} is not supported, only {PROTOCOL}; upgrade the older side"
             ));
         }
         let hello = Self::decode(frame).ok_or("malformed handshake")?;

@@ -58,8 +58,8 @@ pub trait Transport: Send + 'static {
         let _ = (member, store, start);
     }
 
-    /// Whether a large message to this member is still in flight. A snapshot for a member of protocol 4, which is one
-    /// message, does not time out meanwhile. The default is `false`.
+    /// Whether a large message to this member is still in flight. Meanwhile the leader does not ask it whether
+    /// the chunks of a snapshot have arrived. The default is `false`.
     fn is_sending(&self, to: MemberId) -> bool {
         let _ = to;
         false

@@ -30,7 +30,7 @@ async fn unauthenticated_peers_rejected() {
     let refused = exchange(&group, b"\x05\0\0\0hello").await;
     assert_eq!(refused, "the handshake is not that of lessor-raft; check the address");
     let newer = exchange(&group, b"\x0d\0\0\0lessor-raft\0\x09").await;
-    assert_eq!(newer, "protocol 9 is not supported, only 4 to 8; upgrade the older side");
+    assert_eq!(newer, "protocol 9 is not supported, only 8; upgrade the older side");
     let cut = exchange(&group, b"\x0e\0\0\0lessor-raft\0\x04\x06").await;
     assert_eq!(cut, "malformed handshake");
 

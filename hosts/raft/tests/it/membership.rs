@@ -292,7 +292,7 @@ async fn non_voter_responds_to_calls() {
 
 async fn reaches(group: &Group, member: u64, state: MemberState) {
     eventually(&format!("member {member} is {state:?}"), async || {
-        (group.membership(member).status().await.unwrap().state == Some(state)).then_some(())
+        (group.membership(member).status().await.unwrap().state == state).then_some(())
     })
     .await;
 }

@@ -22,7 +22,7 @@ pub(super) async fn run_member(directory: &Path) -> Done {
     admin.promote().await?;
     let lease = leases.grant(None, LONG).await?;
     let status = lessor_raft::status(&Security::None, "leases", ID, &address).await?;
-    let is_leading = (status.leader, status.state) == (Some(ID), Some(MemberState::Voter));
+    let is_leading = (status.leader, status.state) == (Some(ID), MemberState::Voter);
     ensure(is_leading && status.committed >= lease.index, "a sole member has a wrong status")?;
     ensure(admin.backup(&backup).await? >= lease.index, "a backup lacks an acknowledged grant")?;
     ensure(admin.backup(&backup).await.is_err(), "a backup replaces a file")?;

@@ -156,13 +156,11 @@ pub(super) fn limits(members: u8) -> Limits {
     Limits { members, until: EPISODE, operations: 24 }
 }
 
-/// Sets the deployment of a Raft cluster. Half of the clusters on datagrams have a member that speaks protocol 4.
+/// Sets the deployment of a Raft cluster.
 pub(super) fn deploy(draw: &mut Draw, scenario: &mut Script, datagrams: bool) {
-    let legacy = datagrams.then(|| draw.member(scenario.members)).filter(|_| draw.chance(50));
     let settings = &mut scenario.deployment;
     settings.linger = true;
     settings.datagrams = datagrams;
-    settings.legacy = legacy;
     settings.defers_commits = draw.chance(80);
 }
 

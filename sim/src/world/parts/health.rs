@@ -83,8 +83,7 @@ impl HealthMonitor {
             !last.quorum.is_empty() && last.quorum.iter().all(|it| current.quorum.contains(it));
         let quorum_since = if is_same { last.quorum_since.max(record.disturbed_at()) } else { now };
 
-        let is_whole = !current.is_mixed && !any_stopping;
-        let so_far = |since: Option<Duration>| since.filter(|since| is_whole && *since <= now);
+        let so_far = |since: Option<Duration>| since.filter(|since| !any_stopping && *since <= now);
         let calm_since = so_far(self.healthy_since(members)).filter(|_| current.changing == 0);
         let has_lasted = |promise| calm_since.is_some_and(|at| now >= at + bounds.of(promise));
         let is_settled = current.voters >= 3 && has_lasted(Promise::Settling);

@@ -8,7 +8,7 @@ use lessor_etcd::proto::etcdserverpb::{
     Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse,
     MemberRemoveRequest, MemberRemoveResponse, MoveLeaderRequest, MoveLeaderResponse,
 };
-use lessor_raft::{Admin, AdminError, GroupError, Refusal, RefusalKind, Roster, RosterEntry};
+use lessor_raft::{Admin, AdminError, GroupError, Roster, RosterEntry};
 use tokio::time::{sleep, timeout};
 use tonic::Status;
 use tracing::info;
@@ -196,14 +196,6 @@ impl Context {
                         }
                         Err(AdminError::Group(error @ GroupError::Removed(_))) => {
                             return Err(Status::failed_precondition(error.to_string()));
-                        }
-                        Err(AdminError::Connection(error))
-                            if Refusal::of(&error)
-                                .is_some_and(|it| it.kind() == RefusalKind::OtherProtocol) =>
-                        {
-                            return Err(Status::failed_precondition(format!(
-                                "the leader refuses: {error}"
-                            )));
                         }
                         Err(_) => {}
                     }

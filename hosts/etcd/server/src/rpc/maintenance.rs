@@ -46,7 +46,7 @@ impl Context {
                 .map(|(_, error)| error.to_string())
                 .chain(stats.is_split.then(|| SPLIT_BRAIN.to_owned()))
                 .collect(),
-            is_learner: status.state == Some(MemberState::Learner),
+            is_learner: status.state == MemberState::Learner,
         })
     }
 

@@ -282,7 +282,7 @@ async fn learner_is_not_ready() {
     };
     let ((), state) =
         tokio::join!(biased; eventually(register), timing::within("readiness", ready));
-    assert_eq!(state, Some(MemberState::Voter));
+    assert_eq!(state, MemberState::Voter);
 }
 
 #[tokio::test]

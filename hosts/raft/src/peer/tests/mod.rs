@@ -4,6 +4,7 @@ use lessor::{Command, LeaseId, LogIndex, MemberId};
 
 use self::world::{FOUNDERS, Setup, World};
 use super::Peer;
+use crate::codec::{self, Control};
 use crate::identity::Standing;
 use crate::{GroupError, MemberState};
 
@@ -328,6 +329,31 @@ fn corrupt_chunk_is_resent() {
     assert_eq!(world.machine(leader).peer.stats().snapshots_sent, 1);
 }
 
+/// Release 0.1.10 sends one to a member that it has not heard.
+#[test]
+fn whole_snapshot_is_installed() {
+    let (mut world, leader, follower) = World::with_lagging_follower();
+    world.foreign.extend([follower]);
+    let mut data = Vec::new();
+    for _ in 0..30 {
+        world.run(1);
+        for mut packet in std::mem::take(&mut world.outbound) {
+            let envelope = codec::decode(&packet.bytes).unwrap();
+            if let Some(Control::Chunk(chunk)) = envelope.control {
+                data.extend(chunk.data.verify().unwrap());
+                if (data.len() as u64) < chunk.header.len {
+                    continue;
+                }
+                let whole = chunk.header.message(leader, follower, data.clone().into());
+                packet.bytes = codec::encode(&envelope.stores, None, Some(&whole));
+            }
+            world.receive(&packet);
+        }
+    }
+    assert!(!data.is_empty());
+    assert_eq!(world.checker.applied(MemberId(follower)), world.end);
+}
+
 #[test]
 fn stalled_follower_is_flow_controlled() {
     let (mut world, leader, follower) = World::settled(1);
@@ -377,7 +403,7 @@ fn stateless_learner_learns_of_removal() {
     world.with(leader, |machine| assert_eq!(machine.peer.poll_remove(MemberId(4), 0), Ok(false)));
     world.run(1);
     world.heal();
-    assert_eq!(world.machine(4).peer.status().state, Some(MemberState::Removed));
+    assert_eq!(world.machine(4).peer.status().state, MemberState::Removed);
 }
 
 #[test]
@@ -393,14 +419,14 @@ fn removal_is_reported_once_durable() {
         world.heal();
         let state = |world: &World| world.machines[&removed].peer.status().state;
         assert!(world.machine(removed).peer.directory.is_removed(removed));
-        assert_eq!(state(&world), Some(MemberState::Voter));
-        while state(&world) == Some(MemberState::Voter) {
+        assert_eq!(state(&world), MemberState::Voter);
+        while state(&world) == MemberState::Voter {
             assert!(world.machine(removed).saving.is_some(), "the removal is never reported");
             world.save(removed);
         }
-        assert_eq!(state(&world), Some(MemberState::Removed));
+        assert_eq!(state(&world), MemberState::Removed);
         world.restart(removed);
-        assert_eq!(state(&world), Some(MemberState::Removed));
+        assert_eq!(state(&world), MemberState::Removed);
     }
 }
 

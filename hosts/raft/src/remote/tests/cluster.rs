@@ -294,9 +294,9 @@ impl Cluster {
             committed: LogIndex(0),
             applied: LogIndex(0),
             members: Vec::new(),
-            state: None,
-            last_term: None,
-            last_index: None,
+            state: crate::MemberState::Voter,
+            last_term: Term(0),
+            last_index: LogIndex(0),
         });
     }
 

@@ -222,14 +222,14 @@ fn only_a_watch_ahead_of_the_log_is_lowered() {
     );
 }
 
-const FIXTURES: [&str; 2] = ["client-protocol-1.txt", "client-protocol-2.txt"];
+const FIXTURE: &str = "client-protocol-2.txt";
 
 /// Decodes a frame, and returns its re-encoded bytes and its meaning.
 fn transcode(kind: &str, frame: &[u8]) -> Option<(Vec<u8>, String)> {
     match kind {
         "hello" => protocol::check_hello(frame, "leases")
             .ok()
-            .map(|_| (frame.to_vec(), "accepted".to_owned())),
+            .map(|()| (frame.to_vec(), "accepted".to_owned())),
         "welcome" => protocol::decode_welcome(frame)
             .map(|it| (protocol::welcome(&it), format!("{:?}", it.map_err(|why| why.to_string())))),
         "call" => Call::decode(frame).map(|(id, call)| (call.encode(id), format!("{id} {call:?}"))),
@@ -238,20 +238,19 @@ fn transcode(kind: &str, frame: &[u8]) -> Option<(Vec<u8>, String)> {
 }
 
 #[test]
-fn protocols_are_unchanged() {
-    for (kind, mut bytes, meaning) in frames(FIXTURES[0]) {
-        let transcoded = transcode(&kind, &bytes);
-        // Protocol 2 appends the kind of a refusal.
-        bytes.extend((kind == "welcome" && meaning.starts_with("Err")).then_some(3));
-        assert_eq!(transcoded, Some((bytes, meaning)));
-    }
-    for (kind, bytes, meaning) in frames(FIXTURES[1]) {
+fn protocol_is_unchanged() {
+    for (kind, bytes, meaning) in frames(FIXTURE) {
         assert_eq!(transcode(&kind, &bytes), Some((bytes, meaning)));
     }
-    let [old, new] = FIXTURES.map(|name| frames(name).remove(0).1);
-    assert!(protocol::hello(Some("leases")) == new && new.starts_with(&old));
-    let newer = protocol::check_hello(b"lessor-client\0\x03", "leases").unwrap_err();
-    assert!(newer.contains("protocol 3 is not supported"), "{newer}");
+    assert_eq!(protocol::hello(Some("leases")), b"lessor-client\0\x02\x01\x06leases\x02");
+}
+
+#[test]
+fn other_protocols_are_refused() {
+    for (hello, protocol) in [(&b"lessor-client\0\x01\0"[..], 1), (b"lessor-client\0\x03", 3)] {
+        let why = protocol::check_hello(hello, "leases").unwrap_err();
+        assert!(why.contains(&format!("protocol {protocol} is not supported")), "{why}");
+    }
 }
 
 struct Local(Handle);
@@ -355,16 +354,14 @@ async fn client_beyond_the_protocol_is_closed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn refusal_has_the_form_of_the_clients_protocol() {
+async fn client_of_the_last_release_gets_the_kind() {
     let member = Member::open().await;
-    for (fixture, form) in FIXTURES.into_iter().zip(["Refused(1, ", "Rejected(1, Forbidden"]) {
-        let Connection { mut reader, mut writer } = member.dial();
-        writer.send(&frames(fixture)[0].1).await.unwrap();
-        reader.next().await.unwrap();
-        writer.send(&Call::Request(Request::Promote).encode(1)).await.unwrap();
-        let (_, reply) = transcode("reply", &reader.next().await.unwrap()).unwrap();
-        assert!(reply.starts_with(form), "{reply}");
-    }
+    let Connection { mut reader, mut writer } = member.dial();
+    writer.send(&frames(FIXTURE)[0].1).await.unwrap();
+    reader.next().await.unwrap();
+    writer.send(&Call::Request(Request::Promote).encode(1)).await.unwrap();
+    let (_, reply) = transcode("reply", &reader.next().await.unwrap()).unwrap();
+    assert!(reply.starts_with("Rejected(1, Forbidden"), "{reply}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -384,7 +381,7 @@ async fn fuzzed_frames_are_rejected_or_harmless() {
     let member = Member::open().await;
     let mut router = router();
     let mut accepted = 0;
-    for bytes in mutants_of(FIXTURES.into_iter().flat_map(frames).map(|frame| frame.1).collect()) {
+    for bytes in mutants_of(frames(FIXTURE).into_iter().map(|frame| frame.1).collect()) {
         for kind in ["hello", "welcome", "call", "reply"] {
             let Some((again, meaning)) = transcode(kind, &bytes) else { continue };
             assert_eq!(

@@ -17,14 +17,12 @@ pub(crate) enum Call {
     Status,
     /// The caller no longer waits for the call with this ID.
     Cancel,
-    // Protocol 5.
     Add(MemberId),
     Remove(MemberId),
     /// Requests a chunk of a backup. The first such call on a connection takes the backup, and an empty chunk ends it.
     Backup {
         offset: u64,
     },
-    // Protocol 6.
     Roster,
     Register(MemberId, String),
 }
@@ -34,10 +32,8 @@ pub(crate) enum Reply {
     Response(Result<Response, RequestError>),
     /// `None` while the member starts or stops.
     Status(Option<StatusRecord>),
-    // Protocol 5.
     Changed(Result<(), GroupErrorRecord>),
     Backup(Result<Checksummed, String>),
-    // Protocol 6.
     /// `None` while the member starts or stops.
     Roster(Option<RosterRecord>),
     /// Why the port does not serve the call. It needs no protocol of its own: a caller that cannot decode it fails too.
@@ -52,8 +48,7 @@ pub(crate) struct RosterRecord {
     /// Each member's ID, whether it votes, its address, and whether its store is known.
     members: Vec<(MemberId, bool, Option<String>, bool)>,
     retired: Vec<MemberId>,
-    /// The IDs of the group's stores, which protocol 7 appends to the frame.
-    #[serde(skip)]
+    /// The IDs of the group's stores.
     stores: Vec<u32>,
 }
 
@@ -66,12 +61,9 @@ pub(crate) struct StatusRecord {
     applied: LogIndex,
     /// Each member's ID, whether it votes, whether it responds, and its lag.
     members: Vec<(MemberId, bool, bool, u64)>,
-    /// The member's state, which protocol 5 appends to the frame, where protocol 4 ignores it.
-    #[serde(skip)]
-    state: Option<MemberState>,
-    /// The end of the log, which protocol 7 appends after the state.
-    #[serde(skip)]
-    last: Option<(Term, LogIndex)>,
+    state: MemberState,
+    last_term: Term,
+    last_index: LogIndex,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -96,27 +88,11 @@ impl Call {
 
 impl Reply {
     pub(crate) fn encode(&self, id: u64) -> Vec<u8> {
-        let mut frame = to_postcard(&(id, self));
-        if let Self::Status(Some(status)) = self {
-            frame.extend(status.state.iter().flat_map(to_postcard));
-            frame.extend(status.last.iter().flat_map(to_postcard));
-        } else if let Self::Roster(Some(roster)) = self
-            && !roster.stores.is_empty()
-        {
-            frame.extend(to_postcard(&roster.stores));
-        }
-        frame
+        to_postcard(&(id, self))
     }
 
     pub(crate) fn decode(frame: &[u8]) -> Option<(u64, Self)> {
-        let ((id, mut reply), rest) = postcard::take_from_bytes(frame).ok()?;
-        if let Self::Status(Some(status)) = &mut reply {
-            status.state = postcard::from_bytes(rest).ok();
-            status.last = postcard::from_bytes(rest).ok().map(|(_, last): (MemberState, _)| last);
-        } else if let Self::Roster(Some(roster)) = &mut reply {
-            roster.stores = postcard::from_bytes(rest).unwrap_or_default();
-        }
-        Some((id, reply))
+        postcard::from_bytes(frame).ok()
     }
 }
 
@@ -126,7 +102,13 @@ impl From<Status> for StatusRecord {
     ) -> Self {
         let members =
             members.iter().map(|of| (of.member, of.votes, of.is_heard, of.behind)).collect();
-        Self {
+        Self { member, leader, term, committed, applied, members, state, last_term, last_index }
+    }
+}
+
+impl From<StatusRecord> for Status {
+    fn from(
+        StatusRecord {
             member,
             leader,
             term,
@@ -134,14 +116,9 @@ impl From<Status> for StatusRecord {
             applied,
             members,
             state,
-            last: last_term.zip(last_index),
-        }
-    }
-}
-
-impl From<StatusRecord> for Status {
-    fn from(
-        StatusRecord { member, leader, term, committed, applied, members, state, last }: StatusRecord,
+            last_term,
+            last_index,
+        }: StatusRecord,
     ) -> Self {
         let members = members.into_iter().map(|(member, votes, is_heard, behind)| GroupMember {
             member,
@@ -149,7 +126,6 @@ impl From<StatusRecord> for Status {
             is_heard,
             behind,
         });
-        let (last_term, last_index) = last.unzip();
         Self {
             member,
             leader,

@@ -137,7 +137,7 @@ impl Service {
             callback();
         }
         match response.map_err(RequestError::from) {
-            // A caller of protocol 4 would conclude from `Stopped` that its own member has stopped.
+            // The caller would conclude from `Stopped` that its own member has stopped.
             Err(RequestError::Stopped) => Err(NO_LEADER),
             response => response,
         }

@@ -56,7 +56,7 @@ fn openings() -> [Vec<u8>; 5] {
         vec![1],
         framed(&member.to(LEADER, false)),
         framed(&member.to(LEADER, true)),
-        framed(&Hello::of_admin(5, GROUP, LEADER)),
+        framed(&Hello::of_admin(GROUP, LEADER)),
     ]
 }
 
@@ -120,7 +120,7 @@ async fn silent_connections_do_not_evict_a_started_handshake() {
     let network = Network::default();
     let _leader = network.start(1, "a", &[]).await;
     let mut admin = network.open("a");
-    let hello = framed(&Hello::of_admin(5, GROUP, LEADER));
+    let hello = framed(&Hello::of_admin(GROUP, LEADER));
     admin.write_all(&hello[..1]).await.unwrap();
     let _streams = flood(&network, &[]).await;
     sleep(LATENCY).await;

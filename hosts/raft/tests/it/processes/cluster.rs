@@ -59,7 +59,19 @@ impl Cluster {
         }
         let spec = |(id, listen): (u64, _)| {
             let store = directory.path().join(id.to_string());
-            (id, Spec { id, store, listen, members: members.clone(), joins: false, faulty_disk })
+            let clients = Some(free_address());
+            (
+                id,
+                Spec {
+                    id,
+                    store,
+                    listen,
+                    clients,
+                    members: members.clone(),
+                    joins: false,
+                    faulty_disk,
+                },
+            )
         };
         let specs = Mutex::new((1..).zip(listens).map(spec).collect());
         let cluster = Self {
@@ -104,6 +116,7 @@ impl Cluster {
     pub(super) async fn launch_at_new_address(&self, mut spec: Spec) {
         let id = spec.id;
         spec.listen = free_address();
+        spec.clients = None;
         spec.members.retain(|(other, _)| other.0 != id);
         spec.members.push((MemberId(id), self.network.proxy(id, spec.listen.clone()).await));
         self.launch_as(spec).await;

@@ -9,9 +9,10 @@ use std::sync::{LazyLock, Mutex};
 use std::time::{Duration, Instant};
 
 use lessor::backend::RedbBackend;
-use lessor::driver::{CallError, Handle};
+use lessor::concurrency::{self, Session};
+use lessor::driver::{CallError, Handle, RejectionKind};
 use lessor::{MemberId, Request, RequestError, Ttl};
-use lessor_raft::{Config, Group};
+use lessor_raft::{ClientListener, Config, Group};
 use redb::StorageBackend;
 use redb::backends::FileBackend;
 use serde::{Deserialize, Serialize};
@@ -33,6 +34,8 @@ pub(crate) struct Spec {
     pub(crate) id: u64,
     pub(crate) store: PathBuf,
     pub(crate) listen: String,
+    /// The address for remote clients, if the member serves any.
+    pub(crate) clients: Option<String>,
     pub(crate) members: Vec<(MemberId, String)>,
     pub(crate) joins: bool,
     /// Whether [`Op::Fsync`] has an effect. The store then has redb's default cache.
@@ -63,6 +66,8 @@ pub(crate) enum Op {
     Load(u64),
     /// Replies with the number of snapshots that the member has taken.
     Snapshots,
+    /// Takes a lock as a remote client of this address, and is refused a demotion. Replies with the fencing token.
+    RemoteLock(String),
 }
 
 static SPEC: LazyLock<Option<Spec>> = LazyLock::new(|| {
@@ -75,6 +80,7 @@ pub(crate) async fn run() {
     let Some(spec) = SPEC.clone() else { return };
     let mut config = Config::new(MemberId(spec.id), spec.store, spec.members);
     config.listen = Some(spec.listen);
+    config.clients = spec.clients.map(ClientListener::new);
     config.joins = spec.joins;
     config.store = prepare;
     if spec.faulty_disk {
@@ -156,7 +162,21 @@ async fn execute(leases: Handle, group: Group, op: Op) -> Value {
             json!(rate)
         }
         Op::Snapshots => json!(SNAPSHOTS.load(Relaxed)),
+        Op::RemoteLock(address) => json!(remote_lock(address).await.map_err(|it| it.to_string())),
     }
+}
+
+async fn remote_lock(address: String) -> Result<u64, Box<dyn std::error::Error + Send + Sync>> {
+    let (sender, causes) = std::sync::mpsc::channel();
+    let leases = lessor_raft::connect([address]).await?;
+    let leases = leases.on_rejection(move |cause| _ = sender.send(cause.kind()));
+    let session = Session::new(&leases, Ttl::from_secs(60)).await?;
+    let token = concurrency::Mutex::new(&session, "remote")?.lock().await?.token();
+    session.close().await?;
+    if leases.demote().await.is_ok() || causes.try_iter().last() != Some(RejectionKind::Forbidden) {
+        return Err("a demotion is not forbidden".into());
+    }
+    Ok(token.0)
 }
 
 /// Makes requests from concurrent clients, through timeouts and elections, and counts the refusals.

@@ -14,7 +14,7 @@ async fn rolling_upgrade() {
     let cluster = Arc::new(Cluster::start(released(), false).await);
     let workload = Workload::start(&cluster);
     recover(&cluster, &[1, 2, 3]).await;
-    // Enough for a snapshot that protocol 4 sends over a connection of its own.
+    // Enough for a snapshot of several chunks.
     assert_eq!(cluster.run(1, Op::Put { count: 300, size: 10_000, keys: 300 }).await, 0);
     // Each version leads the other, and sends it a snapshot. Member 2 first restarts with the old version.
     for (leader, member, program) in
@@ -33,6 +33,12 @@ async fn rolling_upgrade() {
         recover(&cluster, &[member]).await;
         let has_sent = cluster.run(leader, Op::Snapshots).await > snapshots;
         assert_timely(has_sent, format_args!("member {leader} sent no snapshot"));
+        // In the first rounds, these two run different versions.
+        for (client, server) in [(member, leader), (leader, member)] {
+            let lock = Op::RemoteLock(cluster.spec(server).clients.unwrap());
+            let token: Result<u64, String> = cluster.call(client, lock).await;
+            assert!(token.is_ok(), "the client in member {client}, at member {server}: {token:?}");
+        }
         println!("restarted member {member} under leader {leader}: {}", workload.check());
     }
     workload.finish().await;

@@ -16,8 +16,6 @@ pub(crate) struct Resources {
     applies: bool,
     largest_entry: u64,
     max_log_bytes: u64,
-    /// Whether a member speaks protocol 4, which sends a snapshot as one message.
-    is_mixed: bool,
 }
 
 impl Resources {
@@ -60,13 +58,15 @@ impl Checker for Resources {
     fn on_cluster_event(&mut self, _: Duration, event: &ClusterEvent<'_>) -> Check {
         if let ClusterEvent::Health(health) = event {
             self.max_log_bytes = health.max_log_bytes;
-            self.is_mixed = health.is_mixed;
         }
         let ClusterEvent::Sample { stats, .. } = *event else { return Check::skip() };
         let message = message_bytes(self.max_log_bytes);
-        let largest_message = if self.is_mixed { 0 } else { stats.largest_message };
         within([
-            ("bytes in a message", largest_message, message + self.largest_entry + HEADER_BYTES),
+            (
+                "bytes in a message",
+                stats.largest_message,
+                message + self.largest_entry + HEADER_BYTES,
+            ),
             // A member can hold two windows of 16 messages from its own time as leader, and one from its successor.
             (
                 "bytes of unsaved entries",

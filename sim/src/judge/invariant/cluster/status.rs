@@ -73,7 +73,7 @@ impl TruthfulStatus {
                 !knows_who_is_down
                     || members.iter().all(|of| !of.is_heard || !is_old(self.down.get(&of.member))),
             ),
-            ("its true state", !is_settled || status.state == Some(state)),
+            ("its true state", !is_settled || status.state == state),
         ];
         let of_settled_voter = [
             (

@@ -62,6 +62,7 @@ fn status() -> Status {
     let status = json!({
         "member": 1, "leader": 1, "term": 0, "committed": 5, "applied": 5,
         "members": [voter(1), voter(2), voter(3)], "state": "voter",
+        "last_term": 0, "last_index": 5,
     });
     serde_json::from_value(status).unwrap()
 }
@@ -297,7 +298,7 @@ fn canary_wrong_status() {
         |status| status.applied = LogIndex(6),
         |status| status.leader = Some(TWO),
         |status| status.term = Term(2),
-        |status| status.state = Some(MemberState::Learner),
+        |status| status.state = MemberState::Learner,
         |status| (status.committed, status.applied) = (LogIndex(4), LogIndex(4)),
         |status| status.members.truncate(2),
         |status| status.members[1].is_heard = false,

@@ -150,7 +150,7 @@ impl Cluster {
     async fn last_index(&self) -> Option<LogIndex> {
         let mut last = None;
         for server in self.members.iter().filter_map(|machine| machine.process().server()) {
-            last = last.max(server.group.status().await.ok().and_then(|status| status.last_index));
+            last = last.max(server.group.status().await.ok().map(|status| status.last_index));
         }
         last
     }
