@@ -128,6 +128,7 @@ async fn standalone_engine_after_leave() {
             lessor_raft::leave_group(group.store(leader), |store| store).unwrap();
         }
         let lock_ttl = Duration::from_millis(1);
+        #[expect(clippy::disallowed_methods, reason = "the engine waits in real time")]
         let started = tokio::time::Instant::now();
         let config = lessor::Config::default().with_lock_ttl(lock_ttl);
         let engine = lessor::open(group.store(leader), config).await.unwrap();

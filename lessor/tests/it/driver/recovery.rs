@@ -95,6 +95,7 @@ async fn recovered_store_waits_once_and_retires_its_leases() {
     mark_recovered(&path);
 
     for wait in [92, 0] {
+        #[expect(clippy::disallowed_methods, reason = "the test measures the engine's wait")]
         let started = Instant::now();
         let leases = open(&path).await;
         assert_eq!(started.elapsed().as_secs(), wait);
