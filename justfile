@@ -22,7 +22,7 @@ fix:
 # With `--package`, cargo would resolve other features, and compile the simulator again.
 # updates the trace snapshots and the list of each property's known bugs; review the diff before you commit it
 bless:
-    INSTA_UPDATE=always cargo test --workspace --test it -- scenarios:: bug_baselines::
+    INSTA_UPDATE=always cargo test --workspace --lib --test it -- scenarios:: bug_baselines::
     git status --short snapshots sim/src/judge
 
 # Separate from `bless`, because it also builds the example with its bug.
@@ -128,20 +128,10 @@ check-msrv:
     cargo "+$oldest" check --locked --package lessor --package lessor-raft --package lessor-raft-cli --package lessor-spec \
         --package lessor-sim --package lessor-server --all-features --target-dir "${CARGO_TARGET_DIR:-target}/msrv"
 
-# Not in the gate: the tool and ten builds of rustdoc JSON take longer than the tests. The version is 0.x, so
-# `--release-type` keeps a version bump from excusing a break. lessor-etcd-sim needs protoc.
-# fails if a library crate has a breaking API change since the revision `since`, by default the last release
-semver since=last_release:
-    @cargo semver-checks --version >/dev/null 2>&1 || { \
-        echo "cargo-semver-checks is missing; run: cargo install --locked cargo-semver-checks@0.51.0" >&2; \
-        exit 1; \
-    }
-    CARGO_BUILD_BUILD_DIR=$(realpath -m "${CARGO_TARGET_DIR:-target}/semver-build") \
-        RUSTFLAGS='--cfg madsim --cfg tokio_unstable' RUSTDOCFLAGS='--cfg madsim --cfg tokio_unstable' \
-        cargo semver-checks --all-features --release-type minor \
-        --baseline-rev {{ since }} --package lessor --package lessor-spec --package lessor-raft --package lessor-sim \
-        --package lessor-etcd $(git cat-file -e {{ since }}:hosts/etcd/sim 2>/dev/null && echo --package lessor-etcd-sim)
+# runs the manual and the examples of a release, by default the last, against today's crates (docs/internals/releasing.md)
+programs of=last_release:
+    .ci/programs {{ of }}
 
-# runs the long checks of a release, or the named parts: fresh seeds, banks, API, upgrades, installs (docs/internals/releasing.md)
+# runs the long checks of a release, or the named parts: fresh seeds, banks, programs, upgrades, installs (docs/internals/releasing.md)
 release *PARTS:
     .ci/release {{ PARTS }}

@@ -31,17 +31,16 @@ jobs:
       - run: rustup target add thumbv7em-none-eabi
       - run: .ci/run
 
-  # `just release` checks only against the last two releases.
-  semver:
+  programs:
     runs-on: ubuntu-latest
     timeout-minutes: 45
     steps:
       - uses: actions/checkout@v6
         with: { fetch-depth: 0 }
       - uses: ./.github/actions/rust
-        with: { tools: "just@1.59.0 cargo-semver-checks@0.51.0" }
+        with: { tools: "just@1.59.0" }
       - run: sudo apt-get update && sudo apt-get install --yes protobuf-compiler
-      - run: awk '$1 != "0.1.0" { print $2 }' .ci/releases | xargs -n 1 just semver
+      - run: just programs
 
   macos:
     runs-on: macos-latest

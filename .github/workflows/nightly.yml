@@ -166,7 +166,7 @@ jobs:
       - run: cargo install --debug --locked just@1.59.0
       - run: just torture 200
       - run: just trials
-      - run: awk 'NR == 2 || NR == 3 || $1 == "0.1.0" { print $2 }' .ci/releases | xargs -n 1 just upgrade
+      - run: just upgrade
       - run: LESSOR_SIM_SEEDS=10000000 cargo test --release --package lessor-raft --lib -- fuzz --skip fuzzer
 
   # Fuzzes the parsers of stored data and of scenarios, then checks that the targets detect their canaries.

@@ -83,7 +83,7 @@ pub(crate) fn within<T>(limit: Duration, work: impl FnOnce(Arc<AtomicBool>) -> T
 }
 
 /// The CPU time of the child processes that have ended; `None` without `/proc`.
-#[cfg(not(lessor_sim_no_cli))]
+#[cfg(feature = "cli")]
 pub(crate) fn cpu_of_children() -> Option<Duration> {
     cpu_at(&fields(&fs::read_to_string("/proc/self/stat").ok()?)?, 13)
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use lessor::{Error, LeaseId, Request, RequestError, Response, Ttl};
 use lessor_sim::fault::{Context, Injector, Rng};
 use lessor_sim::judge::{Check, Checker, Event, Kind, PropertyDef};
-use lessor_sim::scenario::{Fault, Scenario, Span};
+use lessor_sim::scenario::{Fault, Script, Span};
 
 const TTL: Duration = Duration::from_secs(1);
 const INTERVAL: Duration = Duration::from_millis(100);
@@ -29,7 +29,7 @@ pub(crate) struct Busy {
 }
 
 impl Injector for Busy {
-    fn generate(rng: &mut Rng, _: &Scenario) -> Option<Self> {
+    fn generate(rng: &mut Rng, _: &Script) -> Option<Self> {
         let commit = if rng.chance(50) { 2 * INTERVAL } else { TTL + MARGIN };
         Some(Self { commit: Span(commit), leases: None })
     }
@@ -113,7 +113,7 @@ impl Checker for Punctuality {
 }
 
 impl Punctuality {
-    pub(crate) fn new(scenario: &Scenario) -> Self {
+    pub(crate) fn new(scenario: &Script) -> Self {
         Self {
             leases: BTreeMap::new(),
             disturbed_until: Duration::ZERO,

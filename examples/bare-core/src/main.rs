@@ -83,7 +83,7 @@ mod tests {
 
     fn run(testbed: &Testbed, host: &str, text: &str) -> Report {
         let script = Script::from_toml("x", &format!("host = '{host}'\n{text}")).unwrap();
-        testbed.replay_script(&script)
+        testbed.replay(&script)
     }
 
     #[test]

@@ -2,27 +2,27 @@
 
 use std::borrow::Cow;
 
-use lessor_sim::scenario::{Scenario, ScenarioError};
+use lessor_sim::scenario::{Script, ScenarioError};
 
 use crate::Canary;
 
 /// Parses the bytes as text; invalid UTF-8 is replaced.
 pub fn run(bytes: &[u8], canary: Canary) {
     let text = String::from_utf8_lossy(bytes);
-    match Scenario::parse(LABEL, &text) {
+    match Script::from_toml(LABEL, &text) {
         Ok(scenario) => check_round_trip(&scenario, canary),
         Err(error) => check_error(&error, &text, canary),
     }
 }
 
-fn check_round_trip(scenario: &Scenario, canary: Canary) {
+fn check_round_trip(scenario: &Script, canary: Canary) {
     let written = scenario.to_toml();
     let mut shown = Cow::from(&*written);
     if canary == Canary::LostLine {
         let end = written.trim_end().rfind('\n').unwrap_or(0);
         shown = Cow::from(&written[..end]);
     }
-    let again = Scenario::parse(LABEL, &shown)
+    let again = Script::from_toml(LABEL, &shown)
         .unwrap_or_else(|error| panic!("the written scenario is rejected: {error}\n{shown}"));
     assert!(again == *scenario, "the scenario changed:\n{shown}\n{scenario:?}\n{again:?}");
     assert_eq!(again.to_toml(), written, "the second serialisation differs");

@@ -15,7 +15,7 @@ use crate::judge;
 
 /// A bug of the bank.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Bug {
+pub(crate) struct Bug {
     /// The stem of the bug's file name: a number and a name.
     pub name: String,
     /// The header of the bug's file.
@@ -28,7 +28,7 @@ pub struct Bug {
 /// The header of a bug's file.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Head {
+pub(crate) struct Head {
     /// What goes wrong, as a sentence.
     pub title: String,
     /// The discussion thread that reported the bug, or how it was found.
@@ -55,7 +55,7 @@ impl Bug {
     /// # Errors
     ///
     /// A message if the file is unreadable or invalid.
-    pub fn load(path: &Path) -> Result<Self, String> {
+    pub(crate) fn load(path: &Path) -> Result<Self, String> {
         let bug = Self::read(path)?;
         match bug.head.breaks.iter().find(|id| judge::registry().title_of(id).is_none()) {
             Some(id) => Err(format!("the head is wrong: no property is named {id}")),
@@ -85,11 +85,7 @@ impl Bug {
     /// # Errors
     ///
     /// A message that names the invalid file and the problem.
-    pub fn load_all(directory: &Path) -> Result<Vec<Self>, String> {
-        Self::load_all_with(directory, Self::load)
-    }
-
-    pub(crate) fn load_all_with(
+    pub(crate) fn load_all(
         directory: &Path,
         load: fn(&Path) -> Result<Self, String>,
     ) -> Result<Vec<Self>, String> {
@@ -118,7 +114,7 @@ impl Bug {
     /// # Errors
     ///
     /// A message that names the misplaced hunk.
-    pub fn has_landed(&self, directory: &Path) -> Result<(), String> {
+    pub(crate) fn has_landed(&self, directory: &Path) -> Result<(), String> {
         for hunk in self.hunks.iter().filter(|_| !self.head.sites.is_empty()) {
             let file = hunk.file.display();
             let text = std::fs::read_to_string(directory.join(&hunk.file));
@@ -181,7 +177,7 @@ fn function_at<'a>(lines: &[&'a str], position: usize) -> Option<&'a str> {
 
 /// How often a campaign and the tests detected a bug.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct Figures {
+pub(crate) struct Figures {
     /// The number of seeds that were replayed to their end.
     pub seeds: u64,
     /// The number of seeds that failed.
@@ -206,7 +202,7 @@ impl Figures {
     /// The 95 % Wilson score interval of the share of seeds that find the bug. Both ends are from 0
     /// to 1.
     #[must_use]
-    pub fn interval(&self) -> (f64, f64) {
+    pub(crate) fn interval(&self) -> (f64, f64) {
         let n = self.seeds.max(1) as f64;
         let z = Z;
         let p = self.hits as f64 / n;
@@ -217,14 +213,14 @@ impl Figures {
     }
 
     /// The properties that detected the bug in the campaign. A panic counts as S15.
-    #[must_use]
-    pub fn properties(&self) -> BTreeSet<&str> {
+    #[cfg(test)]
+    pub(crate) fn properties(&self) -> BTreeSet<&str> {
         self.by.keys().map(|by| super::property_of(by)).collect()
     }
 
     /// Whether the campaign, or else a test, found the bug.
     #[must_use]
-    pub fn is_found(&self) -> bool {
+    pub(crate) fn is_found(&self) -> bool {
         self.hits > 0 || self.tests.as_ref().is_some_and(|tests| !tests.is_empty())
     }
 
@@ -235,7 +231,7 @@ impl Figures {
 
     /// Whether further seeds are unlikely to show a regression against `before`.
     #[must_use]
-    pub fn is_enough_after(&self, before: &Self) -> bool {
+    pub(crate) fn is_enough_after(&self, before: &Self) -> bool {
         before.hits > 0 && self.hits > 0 && self.interval().0 >= before.least()
     }
 
@@ -244,7 +240,7 @@ impl Figures {
     /// # Errors
     ///
     /// A description of the regression.
-    pub fn is_no_worse_than(&self, before: &Self) -> Result<(), String> {
+    pub(crate) fn is_no_worse_than(&self, before: &Self) -> Result<(), String> {
         let found = self.hits as f64 / self.seeds.max(1) as f64;
         let least = before.least();
         if before.hits > 0 && self.hits == 0 {
@@ -295,7 +291,7 @@ impl fmt::Display for Figures {
 
 /// The stored measurements of all bugs.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Baseline {
+pub(crate) struct Baseline {
     /// The version of this format, 1.
     pub schema: u64,
     /// The figures, by bug name.

@@ -13,13 +13,13 @@ use lessor::MemberInput;
 use super::pool;
 
 use self::group::Group;
-pub use self::group::{GroupStep, SmallRequest};
+pub(crate) use self::group::GroupStep;
 
 mod group;
 
 /// The cluster size and search depth.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Bounds {
+pub(crate) struct Bounds {
     /// The number of members.
     pub members: u8,
     /// The maximum number of leases.
@@ -30,7 +30,7 @@ pub struct Bounds {
 
 /// The statistics of one level of the search.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Depth {
+pub(crate) struct Depth {
     /// The number of steps.
     pub steps: u8,
     /// The number of sequences tried: each state of the previous level, with each enabled step.
@@ -41,7 +41,7 @@ pub struct Depth {
 
 /// A sequence of steps that leads to a violation.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Counterexample {
+pub(crate) struct Counterexample {
     /// The steps.
     pub steps: Vec<GroupStep>,
     /// A description of the violation.
@@ -50,7 +50,7 @@ pub struct Counterexample {
 
 /// Tries all sequences within the bounds, and reports each level. Returns the first counterexample,
 /// if any, and ends early if interrupted.
-pub fn exhaust(
+pub(crate) fn exhaust(
     bounds: Bounds,
     jobs: Option<u16>,
     interrupted: &AtomicBool,
@@ -160,7 +160,7 @@ mod tests {
         let deaf = |input| if input == MemberInput::Timeout { MemberInput::GoOn } else { input };
         let (_, found) = search(4, deaf);
         let found = found.expect("the bug is injected");
-        let grant = GroupStep::Ask(0, SmallRequest::Grant(0));
+        let grant = GroupStep::Ask(0, group::SmallRequest::Grant(0));
         assert_eq!(found.steps, [grant, GroupStep::Second], "{}", found.what);
     }
 }

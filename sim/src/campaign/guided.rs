@@ -12,7 +12,7 @@ use crate::scenario::{Script, ScriptStep};
 
 /// The coverage so far, and the scenarios that first reached it.
 #[derive(Debug, Default)]
-pub struct Corpus {
+pub(crate) struct Corpus {
     seen: BTreeSet<Feature>,
     kept: Vec<Script>,
     /// The number of consecutive runs without new coverage.
@@ -50,7 +50,7 @@ impl Corpus {
 
     /// The number of consecutive runs without new coverage.
     #[must_use]
-    pub fn idle(&self) -> u64 {
+    pub(crate) fn idle(&self) -> u64 {
         self.idle
     }
 

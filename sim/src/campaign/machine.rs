@@ -32,7 +32,7 @@ mod cluster;
 /// # Errors
 ///
 /// A description of the failure.
-pub fn try_machine() -> Result<(), String> {
+pub(crate) fn try_machine() -> Result<(), String> {
     let (sender, receiver) = mpsc::channel();
     thread::spawn(move || sender.send(work().map_err(|error| error.to_string())));
     recv_within(&receiver, TIMEOUT).unwrap_or_else(|| Err("it panicked or timed out".to_owned()))

@@ -1,29 +1,29 @@
 //! Runs many scenarios: campaigns over seeds, shrinking, model checking and injected bugs.
 
 pub(crate) mod answers;
-#[cfg(not(lessor_sim_no_cli))]
-pub mod bank;
-#[cfg(not(lessor_sim_no_cli))]
-pub mod batch;
+#[cfg(feature = "cli")]
+pub(crate) mod bank;
+#[cfg(feature = "cli")]
+pub(crate) mod batch;
 pub(crate) mod deadline;
-#[cfg(not(lessor_sim_no_cli))]
-pub mod exhaust;
-#[cfg(not(lessor_sim_no_cli))]
+#[cfg(feature = "cli")]
+pub(crate) mod exhaust;
+#[cfg(feature = "cli")]
 pub(crate) mod files;
 mod fingerprint;
-#[cfg(not(lessor_sim_no_cli))]
-pub mod guided;
-#[cfg(not(lessor_sim_no_cli))]
-pub mod machine;
-#[cfg(not(lessor_sim_no_cli))]
-pub mod mutants;
-pub mod pool;
+#[cfg(feature = "cli")]
+pub(crate) mod guided;
+#[cfg(feature = "cli")]
+pub(crate) mod machine;
+#[cfg(feature = "cli")]
+pub(crate) mod mutants;
+pub(crate) mod pool;
 pub(crate) mod results;
-#[cfg(not(lessor_sim_no_cli))]
-pub mod seeds;
-pub mod shrink;
+#[cfg(feature = "cli")]
+pub(crate) mod seeds;
+pub(crate) mod shrink;
 pub(crate) mod summary;
-#[cfg(not(lessor_sim_no_cli))]
-pub mod why;
+#[cfg(feature = "cli")]
+pub(crate) mod why;
 
 pub(crate) use self::fingerprint::{EXPECTATION, fails_like, fingerprint, property_of};

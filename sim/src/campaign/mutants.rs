@@ -24,7 +24,7 @@ struct Function {
 /// # Errors
 ///
 /// A message if the list is invalid.
-pub fn patches(list: &str, most: usize) -> Result<Vec<(String, String)>, String> {
+pub(crate) fn patches(list: &str, most: usize) -> Result<Vec<(String, String)>, String> {
     let mutants = parse(list)?;
     let every = mutants.len().div_ceil(most.max(1)).max(1);
     // Start in the middle of each stride, so that samples of different sizes differ.

@@ -9,7 +9,7 @@ use std::sync::{Mutex, PoisonError};
 
 /// The number of available cores.
 #[must_use]
-pub fn cores() -> usize {
+pub(crate) fn cores() -> usize {
     std::thread::available_parallelism().map_or(1, std::num::NonZero::get)
 }
 

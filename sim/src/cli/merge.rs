@@ -83,7 +83,7 @@ fn show_files(tool: &Tool, campaign: &FileCampaign, target: Target) -> Result<u8
     let mut scripts = Vec::new();
     for file in &campaign.files {
         let script = file.script(&tool.testbed)?;
-        tool.testbed.validate_script(&script)?;
+        tool.testbed.validate(&script)?;
         scripts.push(script);
     }
     let failures = Vec::from_iter(scripts.iter().map(|script| Failures::new(tool, Some(script))));

@@ -4,7 +4,7 @@ use std::io::Write as _;
 use std::path::Path;
 use std::process::ExitCode;
 
-use clap::{CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::campaign::EXPECTATION;
 use crate::cargo_config::{self, DEBUG_BUILD};
@@ -140,19 +140,6 @@ impl Called {
     }
 }
 
-impl Cli {
-    /// Treats `replay --log LEVEL` as `--tracing LEVEL`, unless the testbed has a log of that name.
-    fn resolve_log_level(&mut self, testbed: &Testbed) {
-        if let (Some(Verb::Replay(args)), Some(name)) = (&mut self.verb, &self.log)
-            && let Ok(level) = log::Level::from_str(name, false)
-            && !testbed.log_names().contains(name)
-        {
-            args.tracing.get_or_insert(level);
-            self.log = None;
-        }
-    }
-}
-
 impl Tool {
     fn of(testbed: Testbed) -> Self {
         let program = std::env::args_os().next().unwrap_or_else(|| "lessor-sim".into());
@@ -248,11 +235,10 @@ pub fn main(testbed: Testbed) -> ExitCode {
 /// Runs the subcommand, and returns the exit code.
 fn run(tool: Tool) -> u8 {
     let matches = tool.command_line().try_get_matches();
-    let mut cli = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
+    let cli = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => cli,
         Err(text) => return help(&text),
     };
-    cli.resolve_log_level(&tool.testbed);
     let tool = Tool { verbose: cli.verbose, ..tool };
     let chooses_log = cli.log.is_some();
     let tool = match cli.log {

@@ -1,5 +1,5 @@
 //! The active faults, and their combined effect on links, disks and clocks.
-#![expect(clippy::wildcard_enum_match_arm, reason = "a released enum cannot grow")]
+#![expect(clippy::wildcard_enum_match_arm, reason = "few kinds matter here")]
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -10,7 +10,7 @@ use super::raft::{Envelope, Note, Raft};
 
 /// The world's view of a cluster's log.
 #[derive(Debug)]
-pub enum Consensus {
+pub(crate) enum Consensus {
     /// The modelled Raft, which the world controls.
     Modelled(Box<Raft>),
     /// A custom log, observed through the events that it delivers to members.
@@ -19,7 +19,7 @@ pub enum Consensus {
 
 impl Consensus {
     /// The modelled Raft; `None` for a custom log.
-    pub fn modelled(&mut self) -> Option<&mut Raft> {
+    pub(crate) fn modelled(&mut self) -> Option<&mut Raft> {
         match self {
             Self::Modelled(raft) => Some(raft),
             Self::Own(_) => None,
@@ -28,7 +28,7 @@ impl Consensus {
 
     /// The leader of the newest term that has one.
     #[must_use]
-    pub fn leader(&self) -> Option<MemberId> {
+    pub(crate) fn leader(&self) -> Option<MemberId> {
         match self {
             Self::Modelled(raft) => raft.leader(),
             Self::Own(log) => log.leader(),
@@ -36,7 +36,7 @@ impl Consensus {
     }
 
     /// Drains the log's events since the last call.
-    pub fn take_notes(&mut self) -> Vec<Note> {
+    pub(crate) fn take_notes(&mut self) -> Vec<Note> {
         match self {
             Self::Modelled(raft) => raft.take_notes(),
             Self::Own(log) => std::mem::take(&mut log.notes),
@@ -44,7 +44,7 @@ impl Consensus {
     }
 
     /// The modelled log's committed entries after `index`; empty for a custom log.
-    pub fn committed_after(&self, index: LogIndex) -> impl Iterator<Item = &Entry> {
+    pub(crate) fn committed_after(&self, index: LogIndex) -> impl Iterator<Item = &Entry> {
         let raft = match self {
             Self::Modelled(raft) => Some(raft),
             Self::Own(_) => None,
@@ -53,18 +53,18 @@ impl Consensus {
     }
 
     /// The next event for a member.
-    pub fn poll_event(&mut self) -> Option<(MemberId, LogEvent)> {
+    pub(crate) fn poll_event(&mut self) -> Option<(MemberId, LogEvent)> {
         self.modelled()?.poll_event()
     }
 
     /// The next message to send.
-    pub fn poll_message(&mut self) -> Option<Envelope> {
+    pub(crate) fn poll_message(&mut self) -> Option<Envelope> {
         self.modelled()?.poll_message()
     }
 
     /// When to call [`advance`](Self::advance) next.
     #[must_use]
-    pub fn poll_timeout(&self) -> Option<Duration> {
+    pub(crate) fn poll_timeout(&self) -> Option<Duration> {
         match self {
             Self::Modelled(raft) => raft.poll_timeout(),
             Self::Own(_) => None,
@@ -72,14 +72,14 @@ impl Consensus {
     }
 
     /// Runs the timers that are due.
-    pub fn advance(&mut self, now: Duration) {
+    pub(crate) fn advance(&mut self, now: Duration) {
         if let Some(raft) = self.modelled() {
             raft.advance(now);
         }
     }
 
     /// Handles the exit of a member's process.
-    pub fn crash(&mut self, now: Duration, member: MemberId) {
+    pub(crate) fn crash(&mut self, now: Duration, member: MemberId) {
         match self {
             Self::Modelled(raft) => raft.crash(now, member),
             Self::Own(log) => log.step_down(member),
@@ -87,14 +87,14 @@ impl Consensus {
     }
 
     /// Records a member's applied index, at start-up or after a snapshot.
-    pub fn stands(&mut self, member: MemberId, index: LogIndex) {
+    pub(crate) fn stands(&mut self, member: MemberId, index: LogIndex) {
         if let Self::Own(log) = self {
             log.delivered.insert(member, index);
         }
     }
 
     /// Records that a custom log delivered an entry. Returns whether it skipped one.
-    pub fn hands(&mut self, member: MemberId, index: LogIndex) -> bool {
+    pub(crate) fn hands(&mut self, member: MemberId, index: LogIndex) -> bool {
         let Self::Own(log) = self else { return false };
         let last = log.delivered.entry(member).or_default();
         let gap = index > last.next();
@@ -103,7 +103,7 @@ impl Consensus {
     }
 
     /// Records a role change that a custom log delivered.
-    pub fn role(&mut self, member: MemberId, role: &Role) {
+    pub(crate) fn role(&mut self, member: MemberId, role: &Role) {
         if let Self::Own(log) = self {
             log.role(member, role);
         }
@@ -116,7 +116,7 @@ impl Consensus {
 
     /// The number of injected proposal losses that are still pending.
     #[must_use]
-    pub fn losses_left(&self) -> u64 {
+    pub(crate) fn losses_left(&self) -> u64 {
         match self {
             Self::Modelled(raft) => raft.losses_left(),
             Self::Own(_) => 0,
@@ -126,7 +126,7 @@ impl Consensus {
 
 /// A custom log's leadership, inferred from the events that it delivers.
 #[derive(Debug, Default)]
-pub struct OwnLog {
+pub(crate) struct OwnLog {
     /// The members that consider themselves leader, with their terms.
     leaders: BTreeMap<MemberId, Term>,
     /// The last entry delivered to each member.

@@ -63,7 +63,7 @@ impl Creation {
 /// Races several engines to create a store; the winner grants a lease. After a power failure, all
 /// start again. Some seeds begin with a failed attempt on a full disk.
 #[must_use]
-pub fn create_at_once(engines: u8, power_fails: bool, seed: u64) -> Creation {
+pub(crate) fn create_at_once(engines: u8, power_fails: bool, seed: u64) -> Creation {
     let mut random = ChaCha8Rng::seed_from_u64(seed);
     let directory = Directory::default();
     // Some seeds get the errors of a file system without hard links.

@@ -16,7 +16,7 @@ use crate::scenario::{Herd, Policy};
 
 /// One client of a client group.
 #[derive(Clone, Debug)]
-pub struct Lessee {
+pub(crate) struct Lessee {
     lease: LeaseId,
     ttl: Ttl,
     items: Vec<Item>,
@@ -43,7 +43,7 @@ pub struct Lessee {
 
 /// The target of a client's next request: initially the leader, then as responses indicate.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Whom {
+pub(crate) enum Whom {
     /// The leader.
     Leader,
     /// This member, which responded as primary or was named in a redirect.
@@ -73,7 +73,7 @@ enum Action {
 
 /// The outcome of a response, and when the client acts next.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Next {
+pub(crate) struct Next {
     /// A short label for the trace.
     pub label: &'static str,
     /// The time of the next action, if any.
@@ -83,7 +83,7 @@ pub struct Next {
 impl Lessee {
     /// The clients of a group, each with its start time. Their clocks drift by `rate_ppm`, unless
     /// the group sets its own drift. Each clock has a different epoch.
-    pub fn herd(herd: &Herd, rate_ppm: i32) -> impl Iterator<Item = (Duration, Self)> {
+    pub(crate) fn herd(herd: &Herd, rate_ppm: i32) -> impl Iterator<Item = (Duration, Self)> {
         let rate_ppm = herd.drift_ppm.unwrap_or(rate_ppm);
         (0..herd.leases).map(move |number| {
             let id = herd.first_lease.get() + i64::from(number);
@@ -169,7 +169,7 @@ impl Lessee {
 
     /// The request to send now; `None` if there is none, or the client has stopped.
     #[must_use]
-    pub fn ask(&self, now: Duration) -> Option<Request> {
+    pub(crate) fn ask(&self, now: Duration) -> Option<Request> {
         if self.has_vanished(now) {
             return None;
         }
@@ -188,7 +188,7 @@ impl Lessee {
 
     /// Whether the client has stopped, dropping its guard.
     #[must_use]
-    pub fn has_vanished(&self, now: Duration) -> bool {
+    pub(crate) fn has_vanished(&self, now: Duration) -> bool {
         self.until.is_some_and(|until| until <= now)
     }
 
@@ -203,30 +203,30 @@ impl Lessee {
 
     /// Whether the next request is a guard's first renew.
     #[must_use]
-    pub fn wants_guard(&self) -> bool {
+    pub(crate) fn wants_guard(&self) -> bool {
         self.action == Action::StartGuard
     }
 
     /// The client's clock, which its guard uses.
     #[must_use]
-    pub fn clock(&self) -> Clock {
+    pub(crate) fn clock(&self) -> Clock {
         self.clock
     }
 
     /// The drift of the client's clock, in parts per million.
     #[must_use]
-    pub fn rate_ppm(&self) -> i32 {
+    pub(crate) fn rate_ppm(&self) -> i32 {
         self.rate_ppm
     }
 
     /// The client's lease.
     #[must_use]
-    pub fn lease(&self) -> LeaseId {
+    pub(crate) fn lease(&self) -> LeaseId {
         self.lease
     }
 
     /// Handles the success of the guard's first renew at `member`.
-    pub fn kept(&mut self, member: MemberId) -> Next {
+    pub(crate) fn kept(&mut self, member: MemberId) -> Next {
         self.timeouts = 0;
         self.target = Whom::Member(member);
         self.rotation = Rotation::default();
@@ -235,33 +235,33 @@ impl Lessee {
     }
 
     /// Handles the guard's report that the lease is lost.
-    pub fn lost(&mut self, now: Duration, member: MemberId, error: RequestError) -> Next {
+    pub(crate) fn lost(&mut self, now: Duration, member: MemberId, error: RequestError) -> Next {
         self.action = Action::StartGuard;
         self.answered(now, now, Some((member, &Err(error))))
     }
 
     /// The target of the next request.
     #[must_use]
-    pub fn whom(&self) -> Whom {
+    pub(crate) fn whom(&self) -> Whom {
         self.target
     }
 
     /// The current response timeout.
     #[must_use]
-    pub fn patience(&self) -> Duration {
+    pub(crate) fn patience(&self) -> Duration {
         let of_server = self.etcd.as_ref().map(|etcd| etcd.servers().request_timeout());
         of_server.unwrap_or(growing(self.timeout, self.timeouts))
     }
 
     /// Handles a timeout at `member`. The client retries at another member immediately.
-    pub fn gave_up(&mut self, now: Duration, member: MemberId) -> Next {
+    pub(crate) fn gave_up(&mut self, now: Duration, member: MemberId) -> Next {
         self.target = self.rotation.handle_failure(member, None);
         self.timeouts += 1;
         Next { label: "timed out", at: Some(now) }
     }
 
     /// Handles the response to the request sent at `sent`; `None` if no member was reachable.
-    pub fn answered(
+    pub(crate) fn answered(
         &mut self,
         now: Duration,
         sent: Duration,
@@ -336,7 +336,7 @@ impl Lessee {
 impl Whom {
     /// The next target after this response from `member`.
     #[must_use]
-    pub fn told(member: MemberId, answer: &Result<Response, RequestError>) -> Self {
+    pub(crate) fn told(member: MemberId, answer: &Result<Response, RequestError>) -> Self {
         match answer {
             Ok(_) | Err(RequestError::Refused(_)) => Self::Member(member),
             Err(RequestError::NotPrimary { leader: Some(leader) }) if *leader != member => {
@@ -350,12 +350,12 @@ impl Whom {
 /// The response timeout after `timeouts` consecutive timeouts. After a few it doubles each time, up
 /// to 64-fold, since the request may be slow at every member.
 #[must_use]
-pub fn growing(timeout: Duration, timeouts: u32) -> Duration {
+pub(crate) fn growing(timeout: Duration, timeouts: u32) -> Duration {
     timeout * (1 << timeouts.saturating_sub(3).min(6))
 }
 
 /// The delay before a client retries a failed request.
-pub const PAUSE: Duration = Duration::from_millis(500);
+pub(crate) const PAUSE: Duration = Duration::from_millis(500);
 
 /// The offset between the clocks of consecutive clients.
 const EPOCH: Duration = Duration::from_secs(7 * 3_600);
@@ -381,6 +381,8 @@ mod tests {
             patience: None,
             keep_alive: false,
             drift_ppm: None,
+            policy: crate::scenario::Policy::Plain,
+            has_one_endpoint: false,
         };
         Lessee::herd(&herd, 0).next().expect("it has one").1
     }
@@ -435,6 +437,8 @@ mod tests {
             patience: None,
             keep_alive: false,
             drift_ppm: None,
+            policy: crate::scenario::Policy::Plain,
+            has_one_endpoint: false,
         };
         for (ttl, timeout) in [(1, 1), (12, 4), (60, 5)] {
             herd.ttl = Ttl::from_secs(ttl);

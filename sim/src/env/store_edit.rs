@@ -5,7 +5,8 @@ use lessor::backend::RedbBackend;
 use redb::{Builder, TableDefinition, WriteTransaction};
 
 use super::disk::FaultyDisk;
-use crate::scenario::operation::{Edit, LogEdit};
+use crate::scenario::Edit;
+use crate::scenario::operation::LogEdit;
 
 /// The tables of lease store format 1.
 const META: TableDefinition<&str, u64> = TableDefinition::new("lessor.meta");

@@ -8,8 +8,7 @@ use crate::env::active_faults::Link;
 use crate::env::packet::Packet;
 use crate::generate::draw::Draw;
 use crate::judge::Event;
-use crate::scenario::operation::Edit;
-use crate::scenario::{Fault, Instruction, Scenario};
+use crate::scenario::{Edit, Fault, Instruction, Script};
 
 /// A custom fault of one member. Register it with [`Testbed::with_fault`](crate::host::Testbed::with_fault);
 /// docs/simulate/testbed.md has an example.
@@ -20,7 +19,7 @@ use crate::scenario::{Fault, Instruction, Scenario};
 pub trait Injector: Send + 'static {
     /// Picks parameters for a generated scenario, or `None` to leave the fault out. The testbed picks the member
     /// and the times. By default, only scenario files use the fault.
-    fn generate(_rng: &mut Rng, _scenario: &Scenario) -> Option<Self>
+    fn generate(_rng: &mut Rng, _scenario: &Script) -> Option<Self>
     where
         Self: Sized,
     {
@@ -32,7 +31,7 @@ pub trait Injector: Send + 'static {
     /// # Errors
     ///
     /// Returns a description of the problem, which is shown to the user with the step's location.
-    fn validate(&self, _scenario: &Scenario) -> Result<(), String> {
+    fn validate(&self, _scenario: &Script) -> Result<(), String> {
         Ok(())
     }
 
@@ -80,7 +79,7 @@ impl Context {
         self.member
     }
 
-    /// Injects a primitive fault, which the checkers know how to allow for. Ignores `join`, and any fault that a
+    /// Injects a built-in fault, which the checkers know how to allow for. Ignores `join`, and any fault that a
     /// step of this scenario could not have.
     pub fn inject(&mut self, fault: Fault) {
         self.actions.push(Instruction::Fault(fault));

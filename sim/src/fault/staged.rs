@@ -6,8 +6,7 @@ use lessor::{LeaseId, Request, Ttl};
 
 use super::{Context, Effect, Injector};
 use crate::judge::{Event, Kind};
-use crate::scenario::operation::Edit;
-use crate::scenario::{Fault, Span};
+use crate::scenario::{Edit, Fault, Span};
 
 /// A member's network interface goes down and up repeatedly.
 pub(crate) struct Flap {

@@ -6,9 +6,8 @@ use super::draw::Draw;
 use super::raft::has_remote_clients;
 use super::{recipe_steps, step};
 use crate::scenario::client_fault::{ClientAction, ClientFault, ClientWindow};
-use crate::scenario::operation::{Activity, Disruption};
 use crate::scenario::recipe::CLIENTS;
-use crate::scenario::{Ending, PartName, Script, ScriptStep, Span};
+use crate::scenario::{Ending, Fault, Instruction, PartName, Script, ScriptStep, Span};
 
 /// Adds the built-in clients to some generated scenarios. They need the production driver's handle.
 pub(crate) fn add_recipes(scenario: &mut Script, clients: &[String]) {
@@ -168,7 +167,7 @@ fn quotas(draw: &mut Draw, recipes: &[ScriptStep]) -> Vec<ScriptStep> {
 }
 
 pub(super) fn client_step(at: Duration, fault: &ClientFault) -> ScriptStep {
-    step(at, Activity::Fault(Disruption::Client(fault.clone())).once())
+    step(at, Instruction::Fault(Fault::Client(fault.clone())))
 }
 
 /// Returns the longest duration of a fault, in milliseconds, if the faults end by `until`.

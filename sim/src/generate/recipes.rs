@@ -110,7 +110,8 @@ fn operation(draw: &mut Draw, mix: &Mix, is_election: bool, name: Option<&str>) 
         }
     }
     if contends {
-        recipe.hold = draw.chance(80).then(|| Span(draw.span_ms(10, 1_500)));
+        let hold = draw.chance(80).then(|| draw.span_ms(10, 1_500));
+        recipe.hold = Some(Span(hold.unwrap_or_default()));
         recipe.release = draw.weighted(&[
             (20, None),
             (14, Some(Release::Drop)),

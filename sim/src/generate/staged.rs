@@ -7,34 +7,39 @@ use strum::VariantArray as _;
 
 use super::draw::Draw;
 use super::step;
-use crate::scenario::operation::{Activity, Disruption, Edit, Workload};
-use crate::scenario::{Fault, Instruction, PartName, Script, ScriptStep, Span};
+use crate::scenario::operation::{Activity, Workload};
+use crate::scenario::{Edit, Fault, Instruction, PartName, Script, ScriptStep, Span};
 
 pub(crate) fn add_staged(scenario: &mut Script) {
     // Only `RedbBackend::with_storage` leaves the validation to the driver, and few seeds open their stores that way.
     let edits = if scenario.deployment.custom_storage { 90 } else { 10 };
     let is_editable = scenario.has_editable_stores();
     let has_peers = scenario.members > 1;
-    let mut add = |stream, percent, what: fn(&mut Draw) -> Activity| {
-        let draw = &mut Draw::stream(scenario.seed, stream);
-        if !scenario.is_calm() && draw.chance(percent) {
-            let what = what(draw);
-            scenario.steps.push(place(draw, scenario, |member, span| what.at(member, span)));
-        }
-    };
-    add("inject/edit-store", if is_editable { edits } else { 0 }, |draw| {
-        Activity::Fault(Disruption::EditStore { edit: draw.pick(Edit::VARIANTS) })
-    });
-    add("inject/flap", if has_peers { 10 } else { 0 }, |draw| {
+    if let Some(draw) =
+        &mut stream(scenario, "inject/edit-store", if is_editable { edits } else { 0 })
+    {
+        let edit = draw.pick(Edit::VARIANTS);
+        let fault = |member, span| Instruction::Fault(Fault::EditStore { member, edit, span });
+        scenario.steps.push(place(draw, scenario, fault));
+    }
+    if let Some(draw) = &mut stream(scenario, "inject/flap", if has_peers { 10 } else { 0 }) {
         let down = Span(draw.span_ms(100, 3_000));
         let up = Span(draw.span_ms(50, 2_000));
-        Activity::Fault(Disruption::Flap { down, up })
-    });
-    add("inject/retry", 5, |draw| {
+        let fault = |member, span| Instruction::Fault(Fault::Flap { member, down, up, span });
+        scenario.steps.push(place(draw, scenario, fault));
+    }
+    if let Some(draw) = &mut stream(scenario, "inject/retry", 5) {
         let lease = LeaseId::new(950_000).expect("it is not 0");
-        Activity::Client(Workload::Retry { lease, attempts: 10 + draw.below(90) })
-    });
+        let retry = Activity::Client(Workload::Retry { lease, attempts: 10 + draw.below(90) });
+        scenario.steps.push(place(draw, scenario, |member, span| retry.at(member, span)));
+    }
     scenario.steps.sort_by_key(|step| step.at);
+}
+
+/// Returns a random stream for this share of the scenarios with faults.
+fn stream(scenario: &Script, name: &str, percent: u32) -> Option<Draw> {
+    let mut draw = Draw::stream(scenario.seed, name);
+    (!scenario.is_calm() && draw.chance(percent)).then_some(draw)
 }
 
 /// Lets the modelled log report roles late, and sometimes deposes the first leader with a write in flight. That happens

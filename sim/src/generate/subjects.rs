@@ -14,11 +14,11 @@ use super::raft::{deploy, rate};
 use super::swarm::faults::{self, Limits};
 use super::swarm::{draw_settings, fit_duration, workload};
 use super::{step, to_leader, triggers, whole_millis};
-use crate::scenario::operation::{Activity, Disruption, Procedure};
+use crate::scenario::operation::{Activity, Procedure};
 use crate::scenario::trigger::{Related, Window};
 use crate::scenario::{
-    Delays, Fault, FaultKind, Herd, Instruction, Need, PartName, Script, ScriptHerd, ScriptStep,
-    Span, Then,
+    Delays, Fault, FaultKind, Herd, Instruction, Need, PartName, Policy, Script, ScriptStep, Span,
+    Then,
 };
 
 #[derive(Clone, Copy, PartialEq, Eq, strum::Display)]
@@ -315,7 +315,8 @@ impl Focus<'_> {
                 }))]
             }
             Window::Snapshot | Window::SnapshotSend | Window::SnapshotReceive => {
-                self.scenario.upkeep.compact_every = Some(2);
+                self.scenario.upkeep.compact_every =
+                    (self.scenario.log_name == PartName::MODELLED).then_some(2);
                 self.scenario.deployment.keep = 1;
                 vec![now(Instruction::Fault(Fault::Kill { member })), restart]
             }
@@ -368,14 +369,18 @@ impl Focus<'_> {
             return;
         }
         for _ in 0..=draw.below(3) {
-            let fault =
-                draw.pick(&[Disruption::LoseLock {}, Disruption::LateCommit { unfenced: false }]);
+            let loses_lock = draw.pick(&[true, false]);
             // Member 1 is the first leader.
             let member =
                 if draw.chance(50) { MemberId(1) } else { draw.member(self.scenario.members) };
             let span = draw.span_ms(300, 1_000);
             let at = draw.moment(self.until - span);
-            self.add(at, Activity::Fault(fault).at(member, Some(Span(span))));
+            let fault = if loses_lock {
+                Fault::LoseLock { member, span: Some(Span(span)) }
+            } else {
+                Fault::LateCommit { member, unfenced: false, span: Some(Span(span)) }
+            };
+            self.add(at, Instruction::Fault(fault));
             self.add(at + span, Instruction::Fault(Fault::Restart { member }));
         }
     }
@@ -384,9 +389,7 @@ impl Focus<'_> {
         let mut scenario = self.scenario;
         let log = scenario.log_name.clone();
         scenario.steps.retain_mut(|ScriptStep { action, .. }| {
-            if let Instruction::Operation(operation) = action
-                && let Activity::Fault(Disruption::Trigger(spec)) = &mut operation.what
-            {
+            if let Instruction::Fault(Fault::Trigger(spec)) = action {
                 spec.faults.retain(|fault| fault.is_possible_on(&log));
             }
             action.fault().is_none_or(|fault| fault.is_possible_on(&log))
@@ -399,7 +402,7 @@ impl Focus<'_> {
     /// Adds up to `most` clients with a lease each.
     fn herd(&mut self, most: u32, ttl: Duration, renew_every: Option<Duration>) -> &mut Herd {
         let (name, first_lease) = [("herd", 1_000), ("flock", 100_000)][self.scenario.herds.len()];
-        self.scenario.herds.push(ScriptHerd::from(Herd {
+        self.scenario.herds.push(Herd {
             name: name.to_owned(),
             leases: 1 + self.draw.below(most),
             first_lease: LeaseId::new(first_lease).expect("it is not 0"),
@@ -412,7 +415,9 @@ impl Focus<'_> {
             patience: None,
             keep_alive: false,
             drift_ppm: None,
-        }));
+            policy: Policy::Plain,
+            has_one_endpoint: false,
+        });
         self.scenario.herds.last_mut().expect("it was just added")
     }
 

@@ -9,7 +9,6 @@ use strum::VariantArray;
 use super::draw::Draw;
 use super::step;
 use super::swarm::faults::Limits;
-use crate::scenario::operation::{Activity, Disruption};
 use crate::scenario::trigger::{Related, RoleFilter, TriggerSpec, Window};
 use crate::scenario::{
     Crash, CrashWhen, Fault, FaultKind, Instruction, PartName, Script, ScriptStep, Span, Unsynced,
@@ -151,21 +150,16 @@ pub(super) fn aim_at(draw: &mut Draw, on: Window, limits: &Limits) -> Instructio
 }
 
 fn arm(member: MemberId, spec: TriggerSpec) -> Instruction {
-    Activity::Fault(Disruption::Trigger(spec)).at(member, None)
+    Instruction::Fault(Fault::Trigger(TriggerSpec { member, ..spec }))
 }
 
 /// Draws a trigger that aborts this member each time it has applied a membership change, but not yet persisted it.
 pub(super) fn abort_at_reconfiguration(draw: &mut Draw, member: MemberId) -> Instruction {
     let spec = TriggerSpec {
-        on: Window::Reconfiguration,
-        role: None,
-        snapshot: false,
-        hold: None,
-        gap: None,
         restart_after: Some(Span(draw.span_ms(50, 200))),
         times: Some(4 + draw.below(4)),
-        requests: Vec::new(),
         faults: vec![Fault::Abort { member, by_handle: false }],
+        ..TriggerSpec::new(member, Window::Reconfiguration)
     };
     arm(member, spec)
 }
@@ -202,6 +196,8 @@ fn trigger(draw: &mut Draw, on: Window, limits: &Limits) -> TriggerSpec {
         faults.insert(0, draw.pick(&[Fault::Stop { member }, Fault::Pause { member, span }]));
     }
     TriggerSpec {
+        member: MemberId(1),
+        span: None,
         on,
         role: Some(role),
         snapshot: false,
@@ -226,15 +222,10 @@ fn torn_commits(draw: &mut Draw, limits: &Limits) -> [ScriptStep; 2] {
         unsynced: draw.pick(&[Unsynced::Keep, Unsynced::Tear, Unsynced::Tear]),
     };
     let spec = TriggerSpec {
-        on: Window::Commit,
-        role: None,
-        snapshot: false,
-        hold: None,
-        gap: None,
         restart_after: Some(Span(draw.span_ms(200, 1_000))),
         times: Some(2 + draw.below(4)),
-        requests: Vec::new(),
         faults: vec![Fault::Crash(crash)],
+        ..TriggerSpec::new(member, Window::Commit)
     };
     [
         step(draw.moment(limits.until / 4), arm(member, spec)),
@@ -250,7 +241,7 @@ fn fault(draw: &mut Draw, limits: &Limits) -> Option<Fault> {
             Crash, Crash, Crash, Stop, Pause, FailLog, FailSync, Abort, Depose, Elect, Jump,
         ])
     } else {
-        draw.pick(FaultKind::VARIANTS)
+        draw.pick(&Vec::from_iter(FaultKind::primitives()))
     };
     fault_of(kind, draw, limits)
 }

@@ -24,7 +24,7 @@ use super::seat::{Seat, Service, Services};
 use super::task::spawn;
 use super::testbed::{HostError, Parts};
 use super::{POLL_INTERVAL, RETRY_DELAY, Shared, lock, spin};
-use crate::judge::{Finding, Kind, Property};
+use crate::judge::{Finding, Kind, PropertyDef};
 use crate::world::HostAction;
 
 pub(super) struct Cluster {
@@ -401,7 +401,7 @@ impl Cluster {
             let outcome = scheduled(&shared, member, running).await;
             let remedy = outcome.as_ref().err().and_then(remedy_of);
             if let Some(violation) = outcome.as_ref().err().and_then(broken_contract) {
-                let finding = Finding::new(Property::S5, violation.to_string());
+                let finding = Finding::new(PropertyDef::S5, violation.to_string());
                 let finding = Finding { member: Some(member), ..finding };
                 shared.update(|world| world.report_violation(finding));
             }

@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 use super::seat::Services;
 use super::task::spawn;
 use super::{POLL_INTERVAL, Shared, lock};
-use crate::judge::{ClusterEvent, Kind};
+use crate::judge::Kind;
 
 /// Forwards one call, and reports its progress.
 #[derive(Clone)]
@@ -34,8 +34,8 @@ impl Forward for Forwarder {
                     let member = self.from;
                     let request = &request;
                     let answer = &answer;
-                    let returned = ClusterEvent::ForwardReturned { member, leader, sent };
-                    world.observe_cluster(Some(member), &returned);
+                    let returned = Kind::ForwardReturned { member, leader, sent };
+                    world.check(Some(member), returned);
                     world.emit(Some(member), Kind::BroughtBack { request, answer });
                 });
                 answer

@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::operator::{GROUP, Operator};
 use super::platform::SimPlatform;
-use crate::judge::{AdminCall, ClusterEvent};
+use crate::judge::{AdminCall, Kind};
 
 type CallResult = Result<(), Option<GroupError>>;
 
@@ -44,15 +44,15 @@ impl Operator {
             let addresses = Vec::from_iter(world.members().map(|it| (it, world.address(it))));
             let roster = &roster;
             let addresses = &*addresses;
-            world.observe_cluster(Some(at), &ClusterEvent::Roster { at, sent, roster, addresses });
+            world.check(Some(at), Kind::Roster { at, sent, roster, addresses });
         });
     }
 
     async fn report(&self, call: AdminCall, at: MemberId) {
         let sent = self.shared.now();
         let result = self.unless_impaired(self.call(call, at)).await.unwrap_or(Err(None));
-        let returned = ClusterEvent::AdminReturned { call, at, sent, result };
-        self.shared.update(|world| world.observe_cluster(Some(at), &returned));
+        let returned = Kind::AdminReturned { call, at, sent, result };
+        self.shared.update(|world| world.check(Some(at), returned));
     }
 
     async fn call(&self, call: AdminCall, at: MemberId) -> CallResult {

@@ -10,7 +10,7 @@ use super::platform::SimPlatform;
 use super::seat::{Service, Services};
 use super::{HostError, Shared, lock, reopen};
 use crate::env::disk::FaultyDisk;
-use crate::judge::{Finding, Property};
+use crate::judge::{Finding, PropertyDef};
 use crate::scenario::operation::Rebuild;
 use crate::world::Restored;
 
@@ -95,7 +95,7 @@ impl Operator {
         let journal = self.shared.world().disk(member).copy_journal();
         let report = |what| {
             self.shared.update(|world| {
-                world.report_violation(Finding::new(Property::S4d, what).of(member));
+                world.report_violation(Finding::new(PropertyDef::S4d, what).of(member));
             });
         };
         if let Some(edit) = edit_log {

@@ -14,7 +14,7 @@ use super::platform::SimPlatform;
 use super::task::spawn;
 use super::{HostError, Mount, Shared, lock};
 use crate::env::disk::finish;
-use crate::judge::ClusterEvent;
+use crate::judge::Kind;
 
 /// The state that the stages of a member's start-up pass to each other.
 #[derive(Default)]
@@ -80,10 +80,10 @@ pub(super) fn open(mut seat: LogSeat) -> Result<Box<dyn AnyLog>, HostError> {
     lock(&shared.raft).insert(member, process);
     spawn(async move {
         while let Ok((stats, status)) = group.inspect().await {
-            let sample = ClusterEvent::Sample { member, stats, status: &status };
+            let sample = Kind::Sample { member, stats, status: &status };
             let open = MAX_CONNECTIONS - connections.available_permits();
             shared.world().sample_levels(member, stats.snapshots, open);
-            shared.update(|world| world.observe_cluster(Some(member), &sample));
+            shared.update(|world| world.check(Some(member), sample));
             shared.time.sleep(tick * SAMPLE_TICKS).await;
         }
     });

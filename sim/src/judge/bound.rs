@@ -57,7 +57,7 @@ pub(crate) struct Bounds {
     hop: Duration,
     /// The latency that the modelled log adds to a request.
     log_delay: Duration,
-    /// The election timeout that the scenario sets, or zero.
+    /// The modelled log's election timeout, or by how much that of Raft exceeds its default.
     election_timeout: Duration,
     /// The election timeout of `lessor-raft`, with which its heartbeat interval scales.
     raft_timeout: Duration,
@@ -76,7 +76,11 @@ impl Bounds {
         Self {
             hop: scenario.network.latency + scenario.network.jitter + scenario.disks.latency,
             log_delay: log.commit + log.apply + log.confirm,
-            election_timeout: scenario.upkeep.election_timeout.unwrap_or_default(),
+            election_timeout: if scenario.log_name == PartName::RAFT {
+                scenario.raft_election_timeout().saturating_sub(RAFT_ELECTION_TIMEOUT)
+            } else {
+                scenario.upkeep.election_timeout.unwrap_or_default()
+            },
             raft_timeout: scenario.raft_election_timeout(),
             request_timeout: config.request_timeout,
             retry_interval: config.retry_interval,

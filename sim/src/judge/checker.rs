@@ -1,13 +1,11 @@
-//! Checkers that define their own property.
+//! The API of checkers.
 
 use std::fmt::Display;
-use std::time::Duration;
 
 use lessor::{LeaseId, MemberId};
 
 use super::history::{Call, History};
-use super::{ClusterEvent, Event, Fact, Finding, Judgements, Scene, Subject, Topic};
-use crate::scenario::Need;
+use super::{Event, Fact, Finding, Judgements, PropertyDef, Scene, Subject};
 
 /// Checks one property during one run. Register it with
 /// [`Testbed::with_checker`](crate::host::Testbed::with_checker); docs/simulate/testbed.md has an example.
@@ -39,55 +37,10 @@ pub trait Checker: Send + 'static {
         Check::skip()
     }
 
-    #[doc(hidden)]
-    fn on_cluster_event(&mut self, _now: Duration, _event: &ClusterEvent<'_>) -> Check {
-        Check::skip()
-    }
-
     /// Checks a response, which the history has already recorded.
     #[doc(hidden)]
     fn on_response(&mut self, _history: &History, _call: Call<'_>) -> Check {
         Check::skip()
-    }
-}
-
-/// The identifier, name and class of a [`Checker`]'s property.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct PropertyDef {
-    pub(crate) id: &'static str,
-    pub(crate) title: &'static str,
-    pub(crate) is_liveness: bool,
-    pub(crate) needs: &'static [Need],
-    /// The mechanisms whose trace lines are evidence for any violation.
-    pub(crate) topics: &'static [Topic],
-}
-
-impl PropertyDef {
-    /// A safety property: a violation exits with code 1.
-    ///
-    /// `id` is the failure's fingerprint and appears in file names. It must be an ASCII capital
-    /// followed by letters, digits or `-`. `title` is a short name without `]`.
-    #[must_use]
-    pub const fn safety(id: &'static str, title: &'static str) -> Self {
-        Self { id, title, is_liveness: false, needs: &[], topics: &[] }
-    }
-
-    /// Like [`safety`](Self::safety), but a violation exits with code 3.
-    #[must_use]
-    pub const fn liveness(id: &'static str, title: &'static str) -> Self {
-        Self { id, title, is_liveness: true, needs: &[], topics: &[] }
-    }
-
-    pub(crate) const fn needing(self, needs: &'static [Need]) -> Self {
-        Self { needs, ..self }
-    }
-
-    pub(crate) const fn showing(self, topics: &'static [Topic]) -> Self {
-        Self { topics, ..self }
-    }
-
-    pub(crate) const fn rare(self) -> Self {
-        self.needing(&[Need::ManySeeds])
     }
 }
 
@@ -158,7 +111,7 @@ impl Check {
     /// Counts the check unless it was skipped, and returns its failure, if any.
     pub(super) fn count(self, property: PropertyDef, checks: &mut Judgements) -> Option<Finding> {
         if self.0 != Outcome::Skipped {
-            checks.add_open(property.id, 1);
+            checks.add_one(property);
         }
         let Outcome::Failed { message, member, lease, subjects } = self.0 else { return None };
         Some(Finding { member, lease, ..Finding::new(property, message).with(subjects) })

@@ -6,16 +6,21 @@ use lessor::backend::Stored;
 use lessor::driver::{CallError, Missed};
 use lessor::{
     Confirmation, Entry, ExpiredBatch, Instant, LeaseId, LogIndex, Member, MemberId, MemberInput,
-    Output, Proposal, Request, RequestError, Response, StateAt,
+    Output, Proposal, Request, RequestError, Response, StateAt, Term,
 };
+use lessor_raft::machine::Stats;
+use lessor_raft::{GroupError, Remedy, Roster, Status};
 
+use super::cluster::{AdminCall, Health};
 use super::fact::End;
 use super::situation::Situation;
 use crate::env::creation::Creation;
 use crate::env::disk::{DiskFailures, Noted, PowerCut};
 use crate::env::packet::Packet;
 use crate::env::raft::Note;
+use crate::model::State;
 use crate::model::clock::Clock;
+use crate::model::recipe::RecipeEvent;
 use crate::scenario::{Configs, CrashWhen, Fault, Signed};
 
 /// An event in a simulated run. Checkers receive it in
@@ -35,6 +40,7 @@ pub struct Event<'a> {
 /// The type and details of an [`Event`]. "The member" is [`Event::member`].
 #[expect(missing_docs, reason = "some fields are self-explanatory")]
 #[derive(Debug)]
+#[non_exhaustive]
 pub enum Kind<'a> {
     // The log and its messages.
     /// The log reported an election, a step-down or another event of its own.
@@ -299,6 +305,46 @@ pub enum Kind<'a> {
         /// A short label for the client's outcome; `None` if the client ignores the event.
         outcome: Option<&'static str>,
     },
+
+    // A Raft cluster and the built-in clients. Only checkers receive these.
+    /// The cluster's health, sampled five times a second and after each fault.
+    Health(&'a Health),
+    /// A running member's statistics and status, sampled twice a second.
+    Sample { member: MemberId, stats: Stats, status: &'a Status },
+    /// A member whose store is not corrupt exited with an error, which names this remedy.
+    Remedied { error: &'a str, remedy: Remedy, has_lost_its_log: bool },
+    /// An admin RPC returned. The error is `None` unless the cluster rejected the call.
+    AdminReturned {
+        call: AdminCall,
+        at: MemberId,
+        sent: Duration,
+        result: Result<(), Option<GroupError>>,
+    },
+    /// Member `at` returned its roster. `addresses` are the actual addresses of all members that
+    /// have not left.
+    Roster { at: MemberId, sent: Duration, roster: &'a Roster, addresses: &'a [(MemberId, String)] },
+    /// A member has sent its vote. Not every vote is reported.
+    Voted { member: MemberId, term: Term, candidate: MemberId },
+    /// The forwarding RPC of `member` has returned.
+    ForwardReturned { member: MemberId, leader: MemberId, sent: Duration },
+    /// A store was restored from a backup. `expected` is the log's state at the backup's index. `persisted` was
+    /// acknowledged before the backup began.
+    Restored { stored: &'a Stored, expected: &'a State, persisted: LogIndex },
+    /// A backup could not be restored. Contains the error.
+    RestoreFailed(&'a str),
+    /// A store was detached from its cluster. It had acknowledged entries up to `persisted`.
+    LeftGroup {
+        applied: LogIndex,
+        persisted: LogIndex,
+        /// How the store differs from the log; `None` if it matches at some index from `persisted` on.
+        difference: Option<&'a str>,
+    },
+    /// A caller has passed a request to its remote client, or that client has issued one itself.
+    Called(&'a Request),
+    /// A member has received a request from a remote client, and is about to send it to its engine.
+    Relayed(&'a Request),
+    /// An event of the named built-in client.
+    Recipe(&'a str, &'a RecipeEvent<'a>),
 
     // Expectations and the end of the run.
     /// An expectation of the scenario was evaluated.

@@ -1,6 +1,6 @@
 //! Formats inputs and times for traces, and finds the leases that a value refers to. The
 //! specification formats outputs; requests and commands implement `Display`.
-#![expect(clippy::wildcard_enum_match_arm, reason = "a released enum cannot grow")]
+#![expect(clippy::wildcard_enum_match_arm, reason = "few kinds matter here")]
 
 use std::collections::BTreeSet;
 use std::fmt::{self, Display};

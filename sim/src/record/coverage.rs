@@ -25,12 +25,12 @@ macro_rules! marks {
     ($($mark:ident $name:literal $what:literal $([$($need:ident)*])?)*) => {
         /// A situation that a campaign must reach.
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-        pub enum Mark {
+        pub(crate) enum Mark {
             $(#[doc = $what] $mark,)*
         }
 
         /// All marks, with their names and descriptions.
-        pub const MARKS: [(Mark, &str, &str); [$($name),*].len()] = [$((Mark::$mark, $name, $what),)*];
+        pub(crate) const MARKS: [(Mark, &str, &str); [$($name),*].len()] = [$((Mark::$mark, $name, $what),)*];
 
         /// The requirements of each mark, in the order of `MARKS`.
         pub(crate) const MARK_NEEDS: [&[Need]; MARKS.len()] = [$(&[$($(Need::$need),*)?],)*];
@@ -132,7 +132,7 @@ marks! {
 
 /// Counts how often a run reaches each of [`MARKS`].
 #[derive(Clone, Debug)]
-pub struct Coverage {
+pub(crate) struct Coverage {
     counts: [u64; MARKS.len()],
     expiring: BTreeSet<LeaseId>,
     revoked: BTreeSet<LeaseId>,
@@ -167,7 +167,7 @@ struct Guard {
 impl Coverage {
     /// Creates empty counts for members with these settings.
     #[must_use]
-    pub fn new(config: &Configs) -> Self {
+    pub(crate) fn new(config: &Configs) -> Self {
         Self {
             counts: [0; MARKS.len()],
             expiring: BTreeSet::new(),
@@ -186,7 +186,7 @@ impl Coverage {
     }
 
     /// Counts the marks that an event reaches. Call it before the oracle sees the event.
-    pub fn observe(&mut self, event: &Event<'_>, oracle: &Oracle) {
+    pub(crate) fn observe(&mut self, event: &Event<'_>, oracle: &Oracle) {
         let primary = event.member.is_some_and(|member| oracle.is_primary(member));
         let state = event.member.and_then(|member| oracle.applied(member));
         match &event.kind {
@@ -332,13 +332,13 @@ impl Coverage {
 
     /// How often each of [`MARKS`] was reached.
     #[must_use]
-    pub fn counts(&self) -> [u64; MARKS.len()] {
+    pub(crate) fn counts(&self) -> [u64; MARKS.len()] {
         self.counts
     }
 
     /// The fault and state coverage.
     #[must_use]
-    pub fn reach(&self) -> &Reach {
+    pub(crate) fn reach(&self) -> &Reach {
         &self.reach
     }
 

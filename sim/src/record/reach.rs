@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use lessor::{Member, MemberInput, Request};
-use strum::VariantArray;
 
 use crate::judge::{Doing, Role, Situation};
 use crate::scenario::FaultKind;
@@ -27,12 +26,12 @@ impl Cell {
     /// All reachable cells.
     pub fn all() -> impl Iterator<Item = Self> {
         let cells = |kind| Situation::all().map(move |situation| Self(kind, situation));
-        FaultKind::VARIANTS.iter().copied().flat_map(cells).filter(|cell| cell.why_not().is_none())
+        FaultKind::primitives().flat_map(cells).filter(|cell| cell.why_not().is_none())
     }
 
     /// Why the cell is unreachable, if it is.
     #[must_use]
-    #[expect(clippy::wildcard_enum_match_arm, reason = "a released enum cannot grow")]
+    #[expect(clippy::wildcard_enum_match_arm, reason = "few kinds matter here")]
     pub fn why_not(self) -> Option<&'static str> {
         let Self(kind, situation) = self;
         let is_down = situation == Situation::Down;

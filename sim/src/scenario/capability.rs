@@ -3,8 +3,8 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use super::operation::{Activity, Disruption};
-use super::{DELAYS, Instruction, PartName, Script, Span};
+use super::span::SpanOrOff;
+use super::{DELAYS, Fault, Instruction, PartName, Script, Span};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Need {
@@ -52,7 +52,7 @@ pub(super) fn check_raft_election_timeout(timeout: Option<Duration>) -> Result<(
     let (least, most) = RAFT_ELECTION_TIMEOUTS.into_inner();
     Err(format!(
         "`election_timeout` is {}, but on raft it must be {} to {}",
-        Span(timeout),
+        SpanOrOff(timeout),
         Span(least),
         Span(most)
     ))
@@ -98,7 +98,7 @@ impl Script {
         }
         if *log == PartName::RAFT {
             check_raft_election_timeout(self.upkeep.election_timeout)?;
-            moved.upkeep.election_timeout = self.upkeep.election_timeout;
+            moved.upkeep.election_timeout = Some(self.election_timeout());
             moved.deployment.keep = self.upkeep.compact_every.unwrap_or(self.deployment.keep);
         } else if *log == PartName::MODELLED {
             // Every other log elects by itself.
@@ -109,18 +109,15 @@ impl Script {
 
     /// Whether an action can have its whole effect with the scenario's log, store and host.
     pub(super) fn supports(&self, action: &Instruction) -> bool {
-        let Some(operation) = action.operation() else {
-            return action.fault().is_none_or(|fault| fault.is_possible_on(&self.log_name));
-        };
-        self.offers(operation.what.needs())
-            && match &operation.what {
-                Activity::Fault(Disruption::Trigger(spec)) => {
+        self.offers(action.needs())
+            && match action.fault() {
+                Some(Fault::Trigger(spec)) => {
                     spec.faults.iter().all(|fault| fault.is_possible_on(&self.log_name))
                         && (!spec.on.needs_raft() || self.offers(&[Need::Raft]))
                         && (!spec.snapshot || self.offers(&[Need::ModelledLog]))
                 }
-                Activity::Fault(Disruption::EditStore { .. }) => self.has_editable_stores(),
-                Activity::Fault(_) | Activity::Client(_) | Activity::Admin(_) => true,
+                Some(Fault::EditStore { .. }) => self.has_editable_stores(),
+                fault => fault.is_none_or(|fault| fault.is_possible_on(&self.log_name)),
             }
     }
 

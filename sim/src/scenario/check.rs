@@ -6,8 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use lessor::{
-    Config, HostCommand, Item, Lease, LeaseId, LeaseOrder, LeaseRecord, MemberId, Request,
-    RequestId, Ttl,
+    HostCommand, Item, Lease, LeaseId, LeaseOrder, LeaseRecord, MemberId, Request, RequestId, Ttl,
 };
 use serde::Deserialize as _;
 use toml::Spanned;
@@ -25,8 +24,8 @@ use super::settings::Delays;
 use super::span::Span;
 use super::variables::is_member;
 use super::{
-    AnswerKind, Environment, Fault, Instruction, LATEST_SCHEMA, PartName, SCHEMA, ScenarioError,
-    Script, ScriptStep, notation, step,
+    AnswerKind, Environment, Fault, Instruction, PartName, SCHEMA, ScenarioError, Script,
+    ScriptStep, notation, step, upgrade,
 };
 
 use self::surroundings::{check_intervals, delays, disks, network};
@@ -97,17 +96,16 @@ pub(super) fn parse_with(
     // Another schema may have other fields, so check the version first.
     let head: file::Head = toml::from_str(text).map_err(syntax)?;
     let found = *head.schema.get_ref();
-    if !(1..=LATEST_SCHEMA).contains(&found) {
+    if !(1..=SCHEMA).contains(&found) {
         let path = path.to_path_buf();
         let line = line(head.schema.span().start);
         return Err(ScenarioError::OtherSchema { path, line, found });
     }
+    let defaults = upgrade::old_defaults(found, head.seed);
     let mut document = DeTable::parse(text).map_err(syntax)?;
     let ranges = ranges::substitute(document.get_mut(), &line, choose).map_err(diagnostic)?;
-    let omitted = match found {
-        9.. => Omitted::find(document.get_mut(), found, environment.members).map_err(diagnostic)?,
-        _ => Omitted::default(),
-    };
+    upgrade::upgrade(document.get_mut(), found, &defaults);
+    let omitted = Omitted::find(document.get_mut(), environment.members).map_err(diagnostic)?;
     let extracted = notation::extract(document.get_mut()).map_err(diagnostic)?;
     let file = File::deserialize(toml::Deserializer::from(document)).map_err(syntax)?;
     let ending_line =
@@ -116,31 +114,24 @@ pub(super) fn parse_with(
     let log_line = file.log.as_ref().map_or(1, |it| line(it.span().start));
     let log = checker.log(file.log).map_err(diagnostic)?;
     let upkeep = checker.upkeep(&log).map_err(diagnostic)?;
-    if found >= 8 {
-        let mut configs = file.member.iter().map(|it| &it.config).chain([&file.config]);
-        configs.try_for_each(check_intervals).map_err(diagnostic)?;
-    }
-    let defaults = if found < 7 { Config::default() } else { upkeep.default_config() };
-    let defaults = environment.config.clone().unwrap_or(defaults);
-    let deployment = if found < 9 { file.deployment } else { file.deployment.or_production() };
-    // Every server of etcd's client forwards, but a custom host may be unable to.
-    let has_etcd_client = file.herd.iter().any(|herd| herd.get_ref().client.is_some());
-    let forwards = (found >= 8 || has_etcd_client) && file.host == PartName::DRIVER;
+    let mut configs = file.member.iter().map(|it| &it.config).chain([&file.config]);
+    configs.try_for_each(check_intervals).map_err(diagnostic)?;
+    let defaults = environment.config.clone().unwrap_or_else(|| upkeep.default_config());
     let mut scenario = Script {
-        schema: found.max(SCHEMA),
         name: path.file_stem().unwrap_or_default().to_string_lossy().into_owned(),
         story: story(text),
         seed: file.seed,
         may_miss: file.may_miss,
         twins: file.twins,
         commits_twice: file.commits_twice,
-        forwards: file.forwards.unwrap_or(forwards),
+        // A custom host may be unable to forward.
+        forwards: file.forwards.unwrap_or(file.host == PartName::DRIVER),
         members: checker.members,
         duration: checker.duration,
         times_from: file.times_from,
         store: file.store,
         host: file.host,
-        deployment: Settings::new(file.seed, deployment),
+        deployment: Settings::new(file.deployment),
         config: checker.configs(defaults, &file.config, &file.member).map_err(diagnostic)?,
         log: delays(&log),
         upkeep,
@@ -188,7 +179,6 @@ pub(super) fn parse_with(
         });
     }
     scenario.steps.sort_by_key(|step| step.at);
-    scenario.take_settings_from_steps();
     if omitted.log {
         scenario = scenario.fill_log(environment).map_err(|message| invalid(log_line, message))?;
     }
@@ -200,9 +190,6 @@ pub(super) fn parse_with(
         let expect =
             checker.expectation(&scenario, line, expect, of_expects.next().unwrap_or_default());
         scenario.expects.push(expect.map_err(diagnostic)?);
-    }
-    if found < 7 {
-        scenario.drop_ignored_ttls();
     }
     let mut waits = BTreeMap::new();
     if omitted.any {
@@ -327,12 +314,12 @@ impl Checker {
                 if !is_member(injection.member, self.members) {
                     return Err(diagnostic(named, unknown_member(injection.member, self.members)));
                 }
-                injection.into()
+                Instruction::Inject(injection)
             }
             step::Action::Operation(name, fields) => {
                 let invalid = |message| diagnostic(named.clone(), message);
                 let member = fields.member;
-                let operation = Operation::read(name, fields).expect("the name is known");
+                let operation = Operation::read(name, fields);
                 let operation = operation.map_err(|error| invalid(sentence(&error)))?;
                 let mistake = match member {
                     Some(_) if !operation.what.has_member() => {
@@ -341,7 +328,7 @@ impl Checker {
                     Some(id) if !is_member(id, self.members) => {
                         Some(unknown_member(id, self.members))
                     }
-                    _ => operation.what.mistake(self.members),
+                    _ => operation.what.mistake(),
                 };
                 mistake.map_or(Ok(Instruction::Operation(operation)), |it| Err(invalid(it)))?
             }

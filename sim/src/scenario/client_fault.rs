@@ -1,4 +1,5 @@
 //! The parameters of the `client` fault.
+#![expect(missing_docs, reason = "docs/reference/scenarios.md describes each")]
 
 use lessor::{MemberId, Request};
 use serde::{Deserialize, Serialize};
@@ -7,29 +8,31 @@ use strum::{IntoStaticStr, VariantArray};
 use super::Span;
 
 /// A fault of an application's process.
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct ClientFault {
-    pub(crate) action: ClientAction,
-    pub(crate) lasts: Span,
+#[non_exhaustive]
+pub struct ClientFault {
+    pub action: ClientAction,
+    pub lasts: Span,
     /// The client that the fault hits. By default it is the first to reach the window or, without a window, the client
     /// that acquired last.
-    pub(crate) client: Option<String>,
-    pub(crate) on: Option<ClientWindow>,
+    pub client: Option<String>,
+    pub on: Option<ClientWindow>,
     /// Only windows of the request, RPC or resource call with this name count.
-    pub(crate) call: Option<String>,
+    pub call: Option<String>,
     /// Only windows of the client that acquired last count.
-    pub(crate) holder: Option<bool>,
+    pub holder: Option<bool>,
     /// How many windows to skip. After an idle period, the next would always be the first of a
     /// burst.
-    pub(crate) skip: Option<u32>,
+    pub skip: Option<u32>,
     /// The member from which `cut-off` separates the client; by default all members.
-    pub(crate) from: Option<MemberId>,
+    pub from: Option<MemberId>,
 }
 
 impl ClientFault {
     /// Creates a fault that waits for no window.
-    pub(crate) fn new(action: ClientAction, lasts: Span, client: Option<String>) -> Self {
+    #[must_use]
+    pub fn new(action: ClientAction, lasts: Span, client: Option<String>) -> Self {
         Self { action, lasts, client, on: None, call: None, holder: None, skip: None, from: None }
     }
 }
@@ -39,7 +42,8 @@ impl ClientFault {
 )]
 #[serde(rename_all = "kebab-case")]
 #[strum(serialize_all = "kebab-case", prefix = "client-")]
-pub(crate) enum ClientAction {
+#[non_exhaustive]
+pub enum ClientAction {
     Pause,
     /// The process restarts when the fault ends.
     Kill,
@@ -126,7 +130,8 @@ impl Exposure {
 /// A point after which a client acts on possibly stale information.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum ClientWindow {
+#[non_exhaustive]
+pub enum ClientWindow {
     /// The client got a lock, won an election or claimed an item.
     Acquire,
     /// The client found its lease or lock valid.

@@ -49,7 +49,7 @@ impl Default for Environment {
 /// A lookup is a request, so one at the very end would get no response.
 const LOOKUP_TIME: Duration = Duration::from_secs(1);
 /// A run does not wait for a longer `hold`, because each seed would take many times as long.
-pub(super) const LONGEST_AWAITED_HOLD: Duration = Duration::from_secs(600);
+const LONGEST_AWAITED_HOLD: Duration = Duration::from_secs(600);
 
 impl Script {
     /// Whether the file leaves out a key whose default may depend on the environment.
@@ -135,7 +135,7 @@ impl Script {
                 "`duration` is {duration}, but the steps and checks can take {needed} or more; remove it"
             ));
         }
-        if omitted.duration && self.schema >= 10 {
+        if omitted.duration {
             // The holders of one lock take turns, and a fault may delay them all.
             let holds = self.steps.iter().filter_map(ScriptStep::stated_hold);
             let holds: Duration = holds.filter(|hold| *hold <= LONGEST_AWAITED_HOLD).sum();

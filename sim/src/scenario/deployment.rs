@@ -32,7 +32,7 @@ pub(crate) struct Settings {
     pub(crate) knobs: knobs::Values,
 }
 
-/// The settings in a file. Before schema 9, the seed decides those that are absent.
+/// The settings in a file.
 #[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Keys {
@@ -47,8 +47,6 @@ pub(crate) struct Keys {
     keep: Option<u64>,
     election_ticks: Option<ElectionTicks>,
     datagrams: Option<bool>,
-    /// Old files have it in place of `datagrams`.
-    legacy: Option<MemberId>,
     #[serde(default, skip_serializing_if = "knobs::Values::is_empty")]
     knobs: knobs::Values,
 }
@@ -68,42 +66,38 @@ impl TryFrom<u32> for ElectionTicks {
     }
 }
 
-impl Keys {
-    /// Sets the keys that the seed would decide to the values of `lessor-server`.
-    pub(super) fn or_production(mut self) -> Self {
-        self.custom_storage.get_or_insert(false);
-        self.defers_commits.get_or_insert(true);
-        self.registers_addresses.get_or_insert(true);
-        self.max_log_bytes.get_or_insert(32 << 20);
-        self.keep.get_or_insert(10_000);
-        self
-    }
-}
-
 impl Settings {
-    /// Fills in the absent keys from the seed. Files that omit keys rely on this rule, so it must not change.
-    pub(crate) fn new(seed: u64, keys: Keys) -> Self {
-        let mut random = ChaCha8Rng::seed_from_u64(seed);
-        random.set_stream(7);
+    /// Gives the absent keys the values of `lessor-server`.
+    pub(crate) fn new(keys: Keys) -> Self {
         Self {
-            custom_storage: keys.custom_storage.unwrap_or(seed.is_multiple_of(4)),
+            custom_storage: keys.custom_storage.unwrap_or(false),
             caches_failed_writes: keys.caches_failed_writes.unwrap_or(false),
             bridged: keys.bridged.unwrap_or(false),
             late_roles: keys.late_roles.unwrap_or(false),
-            defers_commits: keys.defers_commits.unwrap_or(seed % 3 == 1),
-            registers_addresses: keys.registers_addresses.unwrap_or(seed.is_multiple_of(2)),
+            defers_commits: keys.defers_commits.unwrap_or(true),
+            registers_addresses: keys.registers_addresses.unwrap_or(true),
             linger: keys.linger.unwrap_or(false),
-            // These limits are so low that small runs split messages, fill windows and need snapshots.
-            keep: keys.keep.unwrap_or(20 + random.next_u64() % 200),
-            max_log_bytes: keys.max_log_bytes.unwrap_or((256 << 10) << (random.next_u64() % 8)),
+            keep: keys.keep.unwrap_or(10_000),
+            max_log_bytes: keys.max_log_bytes.unwrap_or(32 << 20),
             election_ticks: keys.election_ticks.map_or(ELECTION_TICKS, |ticks| ticks.0),
-            datagrams: keys.datagrams.unwrap_or(false) || keys.legacy.is_some(),
+            datagrams: keys.datagrams.unwrap_or(false),
             knobs: keys.knobs,
         }
     }
 
+    /// The settings of a generated scenario. Its limits are so low that small runs split messages, fill windows and need
+    /// snapshots. Files before schema 9 rely on this rule, so it must not change.
     pub(crate) fn of_seed(seed: u64) -> Self {
-        Self::new(seed, Keys::default())
+        let mut random = ChaCha8Rng::seed_from_u64(seed);
+        random.set_stream(7);
+        Self {
+            custom_storage: seed.is_multiple_of(4),
+            defers_commits: seed % 3 == 1,
+            registers_addresses: seed.is_multiple_of(2),
+            keep: 20 + random.next_u64() % 200,
+            max_log_bytes: (256 << 10) << (random.next_u64() % 8),
+            ..Self::new(Keys::default())
+        }
     }
 
     pub(crate) fn check_knobs(&self, known: &[knobs::Knob]) -> Result<(), String> {
@@ -136,7 +130,6 @@ impl Settings {
             election_ticks: (self.election_ticks != ELECTION_TICKS)
                 .then_some(ElectionTicks(self.election_ticks)),
             datagrams: self.datagrams.then_some(true),
-            legacy: None,
             knobs: self.knobs.clone(),
         }
     }

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::str::Utf8Error;
 
-use super::{LATEST_SCHEMA, MOST_BYTES};
+use super::{MOST_BYTES, SCHEMA};
 
 /// Why a scenario file cannot be loaded.
 #[expect(missing_docs, reason = "the names of some fields say it all")]
@@ -38,7 +38,7 @@ pub enum ScenarioError {
     },
     /// The file has a schema version that this simulator does not support.
     #[error(
-        "{}:{line}: the scenario has schema {found}, but this version replays schemas 1 to {LATEST_SCHEMA}; \
+        "{}:{line}: the scenario has schema {found}, but this version replays schemas 1 to {SCHEMA}; \
          use the lessor-sim that it was written for",
         path.display()
     )]
@@ -204,7 +204,7 @@ fn wanted<'e>(field: &str, expected: &'e str) -> &'e str {
 /// An example value for a required field.
 fn example(field: &str) -> String {
     let example = match field {
-        "schema" => return LATEST_SCHEMA.to_string(),
+        "schema" => return SCHEMA.to_string(),
         "duration" => "\"60s\"",
         "at" | "start" | "ttl" | "for" | "lasts" | "by" | "every" | "down" | "up" => "\"10s\"",
         "items" => "[\"a\"]",

@@ -26,9 +26,6 @@ impl Checker {
     ) -> Result<ScriptExpect, Diagnostic> {
         let location = expect.span();
         let expect = expect.get_ref();
-        if let Some(within) = &expect.within {
-            return Err(diagnostic(within.span(), "`within` needs schema = 9 or later"));
-        }
         let given = expect.given();
         let mut about = given.iter().filter_map(|(name, location)| {
             FORMS.iter().find(|(subject, _)| subject == name).map(|form| (form, location))

@@ -1,18 +1,21 @@
-//! The primitive faults, with their serde representation in scenario files.
+//! The faults, with their serde representation in scenario files.
 
 use std::collections::BTreeSet;
+use std::num::NonZeroU32;
 
 use lessor::MemberId;
 use serde::{Deserialize, Deserializer, Serialize};
-use strum::{EnumDiscriminants, IntoStaticStr, VariantArray, VariantNames};
+use strum::{Display, EnumDiscriminants, IntoStaticStr, VariantArray, VariantNames};
 
 use super::Need;
+use super::client_fault::{ClientAction, ClientFault};
 use super::part::PartName;
 use super::settings::{Loss, Unsynced};
 use super::span::{Signed, Span};
+use super::trigger::TriggerSpec;
 use super::variables::is_member;
 
-/// A primitive fault. One with a span ends after that time; without one it lasts until it is
+/// A fault. One with a span ends after that time; without one it lasts until it is
 /// healed.
 #[expect(missing_docs, reason = "the names of some fields say it all")]
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, VariantNames, EnumDiscriminants)]
@@ -22,8 +25,10 @@ use super::variables::is_member;
     name(FaultKind),
     doc = "The kinds of faults.",
     derive(PartialOrd, Ord, IntoStaticStr, VariantArray),
-    strum(serialize_all = "kebab-case")
+    strum(serialize_all = "kebab-case"),
+    non_exhaustive
 )]
+#[non_exhaustive]
 pub enum Fault {
     /// The member is elected, if it can reach a majority.
     Elect { member: MemberId },
@@ -217,8 +222,91 @@ pub enum Fault {
     },
     /// The member's log fails, as if its storage were corrupt, and its engine exits.
     FailLog { member: MemberId },
+    /// A fault of an application's process.
+    Client(ClientFault),
+    /// The member can accept only this many connections.
+    Descriptors {
+        member: MemberId,
+        limit: usize,
+        #[serde(rename = "for")]
+        span: Option<Span>,
+    },
+    /// The member restarts on a store whose rows another program has changed.
+    EditStore {
+        member: MemberId,
+        edit: Edit,
+        #[serde(rename = "for")]
+        span: Option<Span>,
+    },
+    /// The member's network interface goes down and up repeatedly.
+    Flap {
+        member: MemberId,
+        down: Span,
+        up: Span,
+        #[serde(rename = "for")]
+        span: Option<Span>,
+    },
+    /// The member has no room to spool a snapshot.
+    FullSpool {
+        member: MemberId,
+        #[serde(rename = "for")]
+        span: Option<Span>,
+    },
+    /// The member's commits fail, and take effect later.
+    LateCommit {
+        member: MemberId,
+        /// Whether the store breaks the rule `fence`, and loads without waiting for that commit.
+        #[serde(default, skip_serializing_if = "is_default")]
+        unfenced: bool,
+        #[serde(rename = "for")]
+        span: Option<Span>,
+    },
+    /// The member's store has lost its lock.
+    LoseLock {
+        member: MemberId,
+        #[serde(rename = "for")]
+        span: Option<Span>,
+    },
+    /// The member refuses new connections.
+    Refuse {
+        member: MemberId,
+        #[serde(rename = "for")]
+        span: Option<Span>,
+    },
+    /// The member's connections break at their next write.
+    Reset {
+        member: MemberId,
+        #[serde(rename = "for")]
+        span: Option<Span>,
+    },
+    /// Each connection of the member has this bandwidth.
+    Throttle {
+        member: MemberId,
+        bytes_per_second: NonZeroU32,
+        #[serde(rename = "for")]
+        span: Option<Span>,
+    },
+    /// The member's disk writes at this rate.
+    ThrottleDisk {
+        member: MemberId,
+        bytes_per_second: NonZeroU32,
+        #[serde(rename = "for")]
+        span: Option<Span>,
+    },
+    /// Requests and faults that an event triggers.
+    Trigger(TriggerSpec),
 }
 
+/// The part of a member that need not work while a fault lasts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Impaired {
+    Process,
+    Disk,
+    Bandwidth,
+    Links,
+}
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "each method singles out a few")]
 impl FaultKind {
     /// The kind's name in scenario files.
     #[must_use]
@@ -226,7 +314,29 @@ impl FaultKind {
         self.into()
     }
 
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the enum cannot grow")]
+    /// Whether events announce the fault as it strikes. Some checkers then stop waiting for a promise. The other faults
+    /// act through primitive ones, or excuse only [the part that they impair](Self::impairs).
+    pub(crate) fn is_primitive(self) -> bool {
+        use FaultKind::{Client, Descriptors, EditStore, Flap, Trigger};
+        !matches!(self, Client | Descriptors | EditStore | Flap | Trigger)
+            && self.impairs().is_none()
+    }
+
+    pub(crate) fn primitives() -> impl Iterator<Item = Self> {
+        Self::VARIANTS.iter().copied().filter(|kind| kind.is_primitive())
+    }
+
+    /// The part that a fault impairs, unless it is primitive.
+    pub(crate) fn impairs(self) -> Option<Impaired> {
+        match self {
+            Self::LateCommit | Self::LoseLock | Self::Refuse => Some(Impaired::Process),
+            Self::FullSpool | Self::ThrottleDisk => Some(Impaired::Disk),
+            Self::Throttle => Some(Impaired::Bandwidth),
+            Self::Reset => Some(Impaired::Links),
+            _ => None,
+        }
+    }
+
     pub(crate) fn needs(self) -> &'static [Need] {
         use FaultKind::{
             Drift, FullDisk, Join, Leave, OpenAgain, PutBack, ReplaceDisk, Restore, Rot,
@@ -236,6 +346,13 @@ impl FaultKind {
             Self::Subscribe => &[Need::Handle, Need::ManySeeds],
             Drift | FullDisk | Join | Leave | OpenAgain | PutBack | ReplaceDisk | Restore | Rot => {
                 &[Need::ManySeeds]
+            }
+            Self::Descriptors | Self::Reset | Self::Throttle => &[Need::Streams, Need::ManySeeds],
+            Self::Refuse => &[Need::Streams, Need::Chance],
+            Self::FullSpool => &[Need::Chance],
+            Self::EditStore | Self::ThrottleDisk => &[Need::ManySeeds],
+            Self::LateCommit | Self::LoseLock => {
+                &[Need::BuiltInHost, Need::Datagrams, Need::ManySeeds]
             }
             _ => &[],
         }
@@ -329,16 +446,42 @@ impl Fault {
             | Self::Repeat { member, .. }
             | Self::Lose { member, .. }
             | Self::LoseRequests { member, .. }
-            | Self::LoseAnswers { member, .. } => vec![member],
+            | Self::LoseAnswers { member, .. }
+            | Self::Descriptors { member, .. }
+            | Self::EditStore { member, .. }
+            | Self::Flap { member, .. }
+            | Self::FullSpool { member, .. }
+            | Self::LateCommit { member, .. }
+            | Self::LoseLock { member, .. }
+            | Self::Refuse { member, .. }
+            | Self::Reset { member, .. }
+            | Self::Throttle { member, .. }
+            | Self::ThrottleDisk { member, .. }
+            | Self::Trigger(TriggerSpec { member, .. }) => vec![member],
             Self::Partition { side, .. } => side.iter_mut().collect(),
             Self::Block { from, to, .. } | Self::Delay { from, to, .. } => vec![from, to],
             Self::Heal { member } => member.iter_mut().collect(),
-            Self::Noise { .. } | Self::Depose {} | Self::CreateAtOnce { .. } => Vec::new(),
+            Self::Noise { .. } | Self::Depose {} | Self::CreateAtOnce { .. } | Self::Client(_) => {
+                Vec::new()
+            }
+        }
+    }
+
+    /// As [`members_mut`](Self::members_mut), with the members in the fault's parameters.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the others have no such parameters")]
+    pub(crate) fn all_members_mut(&mut self) -> Vec<&mut MemberId> {
+        match self {
+            Self::Trigger(TriggerSpec { member, faults, .. }) => [member]
+                .into_iter()
+                .chain(faults.iter_mut().flat_map(Self::all_members_mut))
+                .collect(),
+            Self::Client(fault) => fault.from.iter_mut().collect(),
+            other => other.members_mut(),
         }
     }
 
     /// The fault's duration, if its kind can have one.
-    #[expect(clippy::wildcard_enum_match_arm, reason = "a released enum cannot grow")]
+    #[expect(clippy::wildcard_enum_match_arm, reason = "few kinds matter here")]
     pub fn span_mut(&mut self) -> Option<&mut Option<Span>> {
         match self {
             Self::Starve { span, .. }
@@ -354,7 +497,18 @@ impl Fault {
             | Self::RefuseDeletion { span, .. }
             | Self::Drift { span, .. }
             | Self::LoseRequests { span, .. }
-            | Self::LoseAnswers { span, .. } => Some(span),
+            | Self::LoseAnswers { span, .. }
+            | Self::Descriptors { span, .. }
+            | Self::EditStore { span, .. }
+            | Self::Flap { span, .. }
+            | Self::FullSpool { span, .. }
+            | Self::LateCommit { span, .. }
+            | Self::LoseLock { span, .. }
+            | Self::Refuse { span, .. }
+            | Self::Reset { span, .. }
+            | Self::Throttle { span, .. }
+            | Self::ThrottleDisk { span, .. }
+            | Self::Trigger(TriggerSpec { span, .. }) => Some(span),
             _ => None,
         }
     }
@@ -405,6 +559,23 @@ impl Fault {
             Self::Rot { pages: 0, .. } => Some("pages is 0, but must be at least 1".to_owned()),
             Self::Drift { ppm, .. } => rate("ppm", *ppm),
             Self::Crash(crash) => crash.mistake(),
+            Self::Descriptors { limit, .. } => {
+                // Each peer has three connections, and may be replacing them.
+                let least = 8 * usize::from(members);
+                (*limit < least)
+                    .then(|| format!("`limit` is {limit}, but the members need {least}; raise it"))
+            }
+            Self::Client(ClientFault { on: None, call: Some(_), .. }) => {
+                Some("`call` narrows a window; add `on`, or remove it".to_owned())
+            }
+            Self::Client(ClientFault { from: Some(from), action, .. }) => match action {
+                ClientAction::CutOff if is_member(*from, members) => None,
+                ClientAction::CutOff => Some(unknown_member(from, members)),
+                _ => Some("only `cut-off` takes `from`; remove it".to_owned()),
+            },
+            Self::Trigger(spec) if spec.faults.iter().any(|it| it.kind() == FaultKind::Trigger) => {
+                Some("a trigger cannot start another; make that one a step".to_owned())
+            }
             _ => None,
         }
     }
@@ -471,6 +642,25 @@ pub enum CrashWhen {
     DuringCommit,
     /// After the next commit is durable, but before it is acknowledged.
     AfterCommit,
+}
+
+/// An edit that makes a store invalid.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, VariantArray, Display)]
+#[strum(serialize_all = "kebab-case")]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+#[expect(missing_docs, reason = "the names say it all")]
+pub enum Edit {
+    NewerFormat,
+    ZeroFormat,
+    MissingIndex,
+    MissingMeta,
+    MissingTable,
+    ZeroId,
+    ZeroTtl,
+    LongCheckpoint,
+    ExtraLease,
+    OrphanItem,
 }
 
 /// What a stalled subscriber does when the fault ends.

@@ -16,6 +16,8 @@ use super::step::Step;
 #[derive(Deserialize)]
 pub(super) struct Head {
     pub(super) schema: Spanned<u64>,
+    #[serde(default)]
+    pub(super) seed: u64,
 }
 
 #[derive(Deserialize)]
@@ -32,10 +34,9 @@ pub(super) struct File {
     #[serde(default, rename = "commits_twice")]
     pub(super) commits_twice: bool,
     pub(super) forwards: Option<bool>,
-    #[serde(default = "one")]
     pub(super) members: Spanned<i64>,
     pub(super) duration: Spanned<Span>,
-    #[serde(default, rename = "times_from")]
+    #[serde(rename = "times_from")]
     pub(super) times_from: super::Origin,
     #[serde(default = "redb")]
     pub(super) store: PartName,
@@ -73,10 +74,6 @@ fn driver() -> PartName {
     PartName::DRIVER
 }
 
-fn one() -> Spanned<i64> {
-    Spanned::new(0..0, 1)
-}
-
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Config {
@@ -110,7 +107,7 @@ pub(super) struct Log {
     pub(super) commit_delay: Option<Span>,
     pub(super) apply_delay: Option<Span>,
     pub(super) confirm_delay: Option<Span>,
-    pub(super) election_timeout: Option<Spanned<Span>>,
+    pub(super) election_timeout: Option<Spanned<SpanOrOff>>,
     pub(super) compact_every: Option<NonZeroU32>,
 }
 
@@ -241,7 +238,7 @@ pub(super) enum Client {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Expect {
-    /// Schema 9 has replaced it by now, so only an older file has it here.
+    #[expect(dead_code, reason = "taken out before, and listed among the allowed keys here")]
     pub(super) within: Option<Spanned<Span>>,
     pub(super) at: Option<Spanned<Span>>,
     pub(super) member: Option<Spanned<i64>>,

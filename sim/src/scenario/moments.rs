@@ -7,10 +7,9 @@ use lessor::{LeaseId, Request};
 
 use super::defaults::whole_millis;
 use super::omitted::{CheckTime, Omitted, Start};
-use super::operation::{Activity, Disruption};
 use super::ranges::Range;
 use super::span::between;
-use super::{Instruction, LONGEST, Script, ScriptExpect, ScriptStep};
+use super::{Fault, Instruction, LONGEST, Script, ScriptExpect, ScriptStep};
 
 /// The pause before a step that sets something up, and the first fault's margin before that ends.
 const SET_UP_PAUSE: Duration = Duration::from_secs(1);
@@ -111,7 +110,6 @@ impl Script {
             let wait = match of_step.start {
                 Start::Stated => None,
                 Start::After(gap) => Some(Wait::new(gap, gap)),
-                Start::Omitted if self.schema < 10 => Some(usual),
                 Start::Omitted => Some(match (has_fault, step.action.is_harmful()) {
                     (false, false) if step.sets_up() => Wait::new(SET_UP_PAUSE, SET_UP_PAUSE),
                     (false, true) => deadlines.bound(schedule.over, usual),
@@ -246,8 +244,8 @@ impl ScriptStep {
     }
 
     fn noun(&self) -> &str {
-        match self.action.operation().map(|operation| &operation.what) {
-            Some(Activity::Fault(Disruption::Client(_))) => "client fault",
+        match self.action.fault() {
+            Some(Fault::Client(_)) => "client fault",
             _ => self.action.name(),
         }
     }

@@ -1,8 +1,8 @@
 //! A scenario's settings and operations, as sentences for its trace.
 
-use super::operation::{Activity, Disruption, Operation, Procedure, Rebuild, Workload};
+use super::operation::{Activity, Operation, Procedure, Rebuild, Workload};
 use super::trigger::{RoleFilter, TriggerSpec};
-use super::{Need, PartName, Policy, Script, Span, write};
+use super::{Fault, Need, PartName, Policy, Script, Span, write};
 
 impl Script {
     /// Returns the first line of the trace. Only the run shows whether a custom host uses the log and the store.
@@ -75,27 +75,13 @@ impl Script {
         })
     }
 
-    /// The keys of the intervals of 0, which only older schemas allow.
-    pub(crate) fn zero_intervals(&self) -> impl Iterator<Item = &'static str> {
-        let configs = self.config.own.values().chain([&self.config.all]);
-        let intervals = configs.flat_map(|it| {
-            [("retry_interval", it.retry_interval), ("checkpoint_interval", it.checkpoint_interval)]
-        });
-        intervals.filter(|(_, interval)| interval.is_zero()).map(|(key, _)| key)
-    }
-
     /// Returns the lines that follow the [summary](Self::summary), one for each trigger.
     pub(crate) fn describe_triggers(&self) -> Vec<String> {
         let mut lines = Vec::new();
         for step in &self.steps {
-            if let Some(Operation {
-                member,
-                what: Activity::Fault(Disruption::Trigger(spec)),
-                ..
-            }) = step.action.operation()
-            {
+            if let Some(Fault::Trigger(spec)) = step.action.fault() {
                 let who = match spec.role {
-                    None => format!("member {}", write::member(*member, &step.variables)),
+                    None => format!("member {}", write::member(spec.member, &step.variables)),
                     Some(RoleFilter::Any) => "any member".to_owned(),
                     Some(role) => format!("a {role}"),
                 };
@@ -127,9 +113,8 @@ impl Operation {
         let (kind, words) = match &self.what {
             Activity::Client(workload) => ("client", client(workload)?),
             Activity::Admin(procedure) => ("admin", format!("an operator {}", admin(procedure))),
-            Activity::Fault(fault) => ("fault", self::fault(fault)?),
         };
-        Some((kind, words + &self.span.map(|span| format!(", for {span}")).unwrap_or_default()))
+        Some((kind, words + &length(self.span)))
     }
 }
 
@@ -166,22 +151,31 @@ fn admin(procedure: &Procedure) -> String {
     }
 }
 
-fn fault(fault: &Disruption) -> Option<String> {
-    Some(match fault {
-        Disruption::Client(_) | Disruption::Trigger(_) => return None,
-        Disruption::Descriptors { limit } => format!("can accept only {limit} connections"),
-        Disruption::EditStore { edit } => format!("another program edits its store: {edit}"),
-        Disruption::Flap { down, up } => format!("its network flaps, {down} down and {up} up"),
-        Disruption::FullSpool {} => "has no room to spool a snapshot".into(),
-        Disruption::LateCommit { .. } => "its commits fail, and take effect later".into(),
-        Disruption::LoseLock {} => "its store has lost its lock".into(),
-        Disruption::Refuse {} => "refuses new connections".into(),
-        Disruption::Reset {} => "its connections break at their next write".into(),
-        Disruption::Throttle { bytes_per_second } => {
-            format!("its connections carry {bytes_per_second} bytes/s")
-        }
-        Disruption::ThrottleDisk { bytes_per_second } => {
-            format!("its disk writes {bytes_per_second} bytes/s")
-        }
-    })
+impl Fault {
+    /// Returns the trace line of a fault that is not primitive, or `None` if only its effects are traced.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "a primitive fault has events of its own")]
+    pub(crate) fn narrate(&self) -> Option<String> {
+        let words = match self {
+            Self::Descriptors { limit, .. } => format!("can accept only {limit} connections"),
+            Self::EditStore { edit, .. } => format!("another program edits its store: {edit}"),
+            Self::Flap { down, up, .. } => format!("its network flaps, {down} down and {up} up"),
+            Self::FullSpool { .. } => "has no room to spool a snapshot".into(),
+            Self::LateCommit { .. } => "its commits fail, and take effect later".into(),
+            Self::LoseLock { .. } => "its store has lost its lock".into(),
+            Self::Refuse { .. } => "refuses new connections".into(),
+            Self::Reset { .. } => "its connections break at their next write".into(),
+            Self::Throttle { bytes_per_second, .. } => {
+                format!("its connections carry {bytes_per_second} bytes/s")
+            }
+            Self::ThrottleDisk { bytes_per_second, .. } => {
+                format!("its disk writes {bytes_per_second} bytes/s")
+            }
+            _ => return None,
+        };
+        Some(words + &length(self.span()))
+    }
+}
+
+fn length(span: Option<Span>) -> String {
+    span.map(|span| format!(", for {span}")).unwrap_or_default()
 }

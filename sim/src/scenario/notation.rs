@@ -1,6 +1,6 @@
 //! Reads and writes [variables](super::variables) in TOML.
 //!
-//! The serde types of faults are released, and take only numbers for members. So this module takes the
+//! The serde types of faults take only numbers for members. So this module takes the
 //! variables out of a parsed document before serde sees it, and puts them into the text that serde has written.
 
 use std::collections::BTreeMap;
@@ -45,7 +45,7 @@ pub(super) fn extract(document: &mut DeTable<'_>) -> Result<Extracted, Diagnosti
     for ending in tables(document, "ending") {
         take_members(&mut extracted.core, fields(ending, &["core"]))?;
     }
-    for (name, key) in [("clock", "member"), ("member", "number"), ("deployment", "legacy")] {
+    for (name, key) in [("clock", "member"), ("member", "number")] {
         tables(document, name).try_for_each(|table| refuse_role(table, name, key))?;
     }
     Ok(extracted)

@@ -5,24 +5,18 @@ use std::time::Duration;
 
 use lessor::{Config, MemberId};
 
-use super::defaults::LONGEST_AWAITED_HOLD;
 use super::omitted::Start;
-use super::operation::{Activity, Disruption};
 use super::recipe::CLIENTS;
 use super::trigger::RoleFilter;
 use super::variables::Selector;
 use super::{
-    Condition, Fault, LATEST_SCHEMA, LONGEST, NetworkSettings, Origin, PartName, Script,
-    ScriptStep, Span,
+    Condition, Fault, LONGEST, NetworkSettings, Origin, PartName, Script, ScriptStep, Span,
 };
 
 impl Script {
     /// All notes, except those on a raised TTL and on a move to another log. Call it before the draw.
     pub(crate) fn notes(&self) -> Vec<String> {
-        let intervals =
-            self.zero_intervals().map(|key| format!("a `{key}` of 0s is raised to 1ms"));
-        let mut notes = Vec::from_iter(BTreeSet::from_iter(intervals));
-        notes.extend(self.describe_spared_herds());
+        let mut notes = Vec::from_iter(self.describe_spared_herds());
         // A saved failure replays one run, and asks no question.
         if !self.may_miss {
             notes.extend(self.describe_cut_fault());
@@ -39,7 +33,6 @@ impl Script {
             if is_about_clients {
                 notes.extend(self.describe_spared_links());
                 notes.extend(self.describe_fixed_moment());
-                notes.extend(self.describe_old_connections());
                 notes.extend(self.describe_slow_disk().filter(|_| !self.herds.is_empty()));
             }
             if is_about_clients || is_about_handover {
@@ -94,10 +87,8 @@ impl Script {
                 Some(Fault::LoseRequests { .. } | Fault::LoseAnswers { .. })
             );
             let hits_sockets = matches!(
-                action.operation().map(|it| &it.what),
-                Some(Activity::Fault(
-                    Disruption::Refuse {} | Disruption::Reset {} | Disruption::Throttle { .. }
-                ))
+                action.fault(),
+                Some(Fault::Refuse { .. } | Fault::Reset { .. } | Fault::Throttle { .. })
             );
             for herd in self.herds.iter().filter(|it| {
                 hits_sockets || drops && it.keep_alive && self.host == PartName::DRIVER
@@ -124,11 +115,10 @@ impl Script {
         let step =
             highest.steps.iter().find(is_cut).filter(|_| is_stated && last_check > ending)?;
         Some(format!(
-            "the ending at {} cuts the `{}` in line {} short; {}",
+            "the ending at {} cuts the `{}` in line {} short; leave out `ending`, `duration` and each `at`",
             Span(ending),
             step.action.name(),
             step.line,
-            self.short_form("`ending`, `duration` and each `at`")
         ))
     }
 
@@ -164,10 +154,8 @@ impl Script {
             let mut holds = script.steps.iter().filter_map(|it| Some((it, it.stated_hold()?)));
             holds.find(|(step, hold)| step.at + *hold >= script.duration)
         })?;
-        let remedy =
-            if hold <= LONGEST_AWAITED_HOLD { "write schema = 10" } else { "give a `duration`" };
         Some(format!(
-            "the run can end within the `hold` of {} in line {}; to outlast it, {remedy}",
+            "the run can end within the `hold` of {} in line {}; to outlast it, give a `duration`",
             Span(hold),
             step.line
         ))
@@ -198,40 +186,19 @@ impl Script {
             Start::Stated | Start::Omitted => Span(step.at).to_string(),
         };
         Some(format!(
-            "with at = \"{at}\" in line {}, every seed hits {} at the same moment between its renews; give a range, or {}",
+            "with at = \"{at}\" in line {}, every seed hits {} at the same moment between its renews; give a range, or leave out `duration` and each `at`",
             step.line,
             client.escape_debug(),
-            self.short_form("`duration` and each `at`")
-        ))
-    }
-
-    /// Says so if the file's schema spares its loops a wait that real ones have.
-    fn describe_old_connections(&self) -> Option<String> {
-        self.herds.iter().find(|it| it.renew_every.is_some() && !it.keep_alive)?;
-        let step =
-            self.steps.iter().filter(|_| !self.has_realistic_connections()).find(|it| {
-                matches!(it.action.fault(), Some(Fault::Crash(_) | Fault::Join { .. }))
-            })?;
-        Some(format!(
-            "before schema 9, loops do not see the `{}` in line {} as real clients do, so the answer may differ; write \
-             schema = {LATEST_SCHEMA}",
-            step.action.name(),
-            step.line
         ))
     }
 
     /// Says that the answer does not hold for etcd, if a step slows or holds a disk.
     pub(crate) fn describe_slow_disk(&self) -> Option<String> {
         let step = self.steps.iter().find(|step| {
-            let is_throttle = matches!(
-                step.action.operation().map(|it| &it.what),
-                Some(Activity::Fault(Disruption::ThrottleDisk { .. }))
-            );
-            is_throttle
-                || matches!(
-                    step.action.fault(),
-                    Some(Fault::SlowDisk { .. } | Fault::HoldStore { .. })
-                )
+            matches!(
+                step.action.fault(),
+                Some(Fault::SlowDisk { .. } | Fault::HoldStore { .. } | Fault::ThrottleDisk { .. })
+            )
         })?;
         Some(format!(
             "with the `{}` in line {}, etcd loses more sessions than this predicts",
@@ -266,11 +233,5 @@ impl Script {
     fn single_steps(&self) -> impl Iterator<Item = &ScriptStep> {
         let groups = self.steps.chunk_by(|one, next| (one.at, one.line) == (next.at, next.line));
         groups.filter(|group| group.len() < self.members.into()).flatten()
-    }
-
-    /// Advises the form in which the defaults choose these keys.
-    fn short_form(&self, keys: &str) -> String {
-        let upgrade = (self.schema < 9).then(|| format!("write schema = {LATEST_SCHEMA} and "));
-        format!("{}leave out {keys}", upgrade.unwrap_or_default())
     }
 }

@@ -1,5 +1,5 @@
 //! Finds the keys that a file in the short form leaves out. It gives each a fixed default or a placeholder, so that the file
-//! parses as an older one does. [`defaults`](super::defaults) then replaces the placeholders.
+//! parses as a complete one does. [`defaults`](super::defaults) then replaces the placeholders.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use super::check::{Diagnostic, diagnostic};
 use super::notation::{NUMBERS, actions, fields, number_of, repeat_for_all, tables};
 use super::{LONGEST, RAFT_ELECTION_TIMEOUT, Span, span};
 
-/// The lists are in the order of the file. They are empty for an older schema.
+/// The lists are in the order of the file.
 #[derive(Debug, Default)]
 pub(super) struct Omitted {
     /// Whether the file leaves out any key of these.
@@ -55,16 +55,12 @@ pub(super) enum CheckTime {
 
 impl Omitted {
     /// Leaves values of a wrong type in place, for serde to report.
-    pub(super) fn find(
-        document: &mut DeTable<'_>,
-        schema: u64,
-        members: u8,
-    ) -> Result<Self, Diagnostic> {
+    pub(super) fn find(document: &mut DeTable<'_>, members: u8) -> Result<Self, Diagnostic> {
         let mut omitted = Self::default();
         omitted.of_cluster(document, members);
         repeat_for_all(document);
         for step in tables(document, "step") {
-            let start = omitted.of_start(step, schema)?;
+            let start = omitted.of_start(step)?;
             let endless = actions(step).find_map(|(name, action)| omitted.of_action(name, action));
             omitted.steps.push(OmittedOfStep { start, endless });
         }
@@ -99,9 +95,9 @@ impl Omitted {
         self.insert(document, "times_from", DeValue::String("first-primary".into()));
         self.insert(document, "log", DeValue::Table(DeTable::new()));
         for log in tables(document, "log") {
-            // Only the modelled log has delays, whatever a seed draws for them.
-            self.log =
-                !log.keys().any(|it| it.get_ref() == "name" || it.get_ref().ends_with("_delay"));
+            // Only the modelled log has delays, whatever a seed draws for them, and can do without elections.
+            self.log = word(log, "election_timeout") != Some("off")
+                && !log.keys().any(|it| it.get_ref() == "name" || it.get_ref().ends_with("_delay"));
             self.any |= self.log;
             match word(log, "name") {
                 None | Some("modelled" | "raft") => {
@@ -121,7 +117,7 @@ impl Omitted {
         self.members = self.insert(document, "members", members.into_inner());
     }
 
-    fn of_start(&mut self, step: &mut DeTable<'_>, schema: u64) -> Result<Start, Diagnostic> {
+    fn of_start(&mut self, step: &mut DeTable<'_>) -> Result<Start, Diagnostic> {
         let Some(gap) = word(step, "at").and_then(|at| at.strip_prefix('+')).map(span::parse)
         else {
             let remedy = "remove it, write at = \"+5s\" to count from the previous step, put this step first";
@@ -131,7 +127,6 @@ impl Omitted {
         };
         let at = step.get_mut("at").expect("it was read above");
         let message = match gap {
-            _ if schema < 10 => "an `at` with `+` needs schema = 10".to_owned(),
             _ if self.steps.is_empty() => {
                 "an `at` with `+` counts from the previous step, but this is the first; remove the `+`, or the `at`".to_owned()
             }
@@ -147,16 +142,12 @@ impl Omitted {
 
     /// Returns the key of the action's length, if the action lacks it.
     fn of_action(&mut self, name: &str, action: &mut DeTable<'_>) -> Option<&'static str> {
-        let key = match (name, word(action, "action").or(word(action, "op"))) {
+        let key = match (name, word(action, "action")) {
             // The length of these is also the size of the clock's step.
             ("client", Some("clock-forward" | "clock-back")) => return None,
             ("client", _) => "lasts",
             ("pause", _) => "for",
-            ("recipe", Some("lock" | "try-lock" | "campaign"))
-                if !action.contains_key("release") =>
-            {
-                "hold"
-            }
+            ("recipe", _) if is_held_to_the_end(action) => "hold",
             _ => return None,
         };
         self.insert(action, key, time(LONGEST)).then_some(key)
@@ -222,6 +213,12 @@ impl Omitted {
         self.any |= is_absent;
         is_absent
     }
+}
+
+/// Whether a recipe keeps its lock unless it has a `hold`.
+pub(super) fn is_held_to_the_end(recipe: &DeTable<'_>) -> bool {
+    matches!(word(recipe, "op"), Some("lock" | "try-lock" | "campaign"))
+        && !recipe.contains_key("release")
 }
 
 fn time<'i>(time: Duration) -> DeValue<'i> {

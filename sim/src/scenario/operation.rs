@@ -1,18 +1,13 @@
-//! The built-in steps besides requests and [primitive faults](super::Fault): what clients and operators do, and further
-//! faults. docs/reference/scenarios.md describes each.
-
-use std::num::NonZeroU32;
+//! The built-in steps besides requests and [faults](super::Fault): what clients and operators do.
+//! docs/reference/scenarios.md describes each.
 
 use lessor::{LeaseId, MemberId};
 use serde::de::Error as _;
 use serde::{Deserialize, Serialize};
-use strum::{Display, EnumDiscriminants, IntoStaticStr, VariantArray, VariantNames};
+use strum::{IntoStaticStr, VariantArray, VariantNames};
 
-use super::client_fault::{ClientAction, ClientFault};
 use super::recipe::{CLIENTS, Recipe};
-use super::trigger::TriggerSpec;
-use super::variables::is_member;
-use super::{Instruction, Need, Span, unknown_member};
+use super::{Instruction, Need, Span};
 
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Operation {
@@ -28,7 +23,6 @@ pub(crate) struct Operation {
 pub(crate) enum Activity {
     Client(Workload),
     Admin(Procedure),
-    Fault(Disruption),
 }
 
 /// What clients do. A workload impairs nothing.
@@ -59,52 +53,6 @@ pub(crate) enum Procedure {
     ReopenAtFsyncs { count: u8 },
 }
 
-/// The faults for which the released [`Fault`](super::Fault) has no variant.
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize, VariantNames, EnumDiscriminants)]
-#[serde(rename_all = "kebab-case", deny_unknown_fields)]
-#[strum(serialize_all = "kebab-case")]
-#[strum_discriminants(name(DisruptionKind), derive(IntoStaticStr, VariantArray))]
-#[strum_discriminants(strum(serialize_all = "kebab-case"))]
-pub(crate) enum Disruption {
-    Client(ClientFault),
-    Descriptors {
-        limit: usize,
-    },
-    EditStore {
-        edit: Edit,
-    },
-    Flap {
-        down: Span,
-        up: Span,
-    },
-    FullSpool {},
-    LateCommit {
-        /// Whether the store breaks the rule `fence`, and loads without waiting for that commit.
-        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-        unfenced: bool,
-    },
-    LoseLock {},
-    Refuse {},
-    Reset {},
-    Throttle {
-        bytes_per_second: NonZeroU32,
-    },
-    ThrottleDisk {
-        bytes_per_second: NonZeroU32,
-    },
-    Trigger(TriggerSpec),
-}
-
-/// The part that need not work while a fault lasts. All but `Cluster` belong to the step's member.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Impaired {
-    Process,
-    Disk,
-    Bandwidth,
-    Links,
-    Cluster,
-}
-
 /// The cluster is rebuilt from a member's backup, or else by `leave_group` on its store.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -115,23 +63,6 @@ pub(crate) struct Rebuild {
     pub(crate) dry_run: bool,
     /// If set, the step first checks that `leave_group` rejects a copy with this edit.
     pub(crate) edit_log: Option<LogEdit>,
-}
-
-/// An edit that makes a store invalid.
-#[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize, VariantArray, Display)]
-#[strum(serialize_all = "kebab-case")]
-#[serde(rename_all = "kebab-case")]
-pub(crate) enum Edit {
-    NewerFormat,
-    ZeroFormat,
-    MissingIndex,
-    MissingMeta,
-    MissingTable,
-    ZeroId,
-    ZeroTtl,
-    LongCheckpoint,
-    ExtraLease,
-    OrphanItem,
 }
 
 /// An edit that makes a Raft log invalid.
@@ -145,37 +76,8 @@ pub(crate) enum LogEdit {
     MissingTable,
 }
 
-impl DisruptionKind {
-    pub(crate) fn needs(self) -> &'static [Need] {
-        match self {
-            Self::Descriptors | Self::Reset | Self::Throttle => &[Need::Streams, Need::ManySeeds],
-            Self::Refuse => &[Need::Streams, Need::Chance],
-            Self::FullSpool => &[Need::Chance],
-            Self::EditStore | Self::ThrottleDisk => &[Need::ManySeeds],
-            Self::LateCommit | Self::LoseLock => {
-                &[Need::BuiltInHost, Need::Datagrams, Need::ManySeeds]
-            }
-            Self::Client | Self::Flap | Self::Trigger => &[],
-        }
-    }
-
-    pub(crate) fn impairs(self) -> Option<Impaired> {
-        match self {
-            Self::LateCommit | Self::LoseLock | Self::Refuse => Some(Impaired::Process),
-            Self::FullSpool | Self::ThrottleDisk => Some(Impaired::Disk),
-            Self::Throttle => Some(Impaired::Bandwidth),
-            Self::Reset => Some(Impaired::Links),
-            // The cluster must stay available under `Client` and `Descriptors`. The others act through primitive
-            // faults.
-            Self::Client | Self::Descriptors | Self::EditStore | Self::Flap | Self::Trigger => None,
-        }
-    }
-}
-
-#[expect(clippy::wildcard_enum_match_arm, reason = "each method singles out a few")]
 impl Activity {
-    pub(crate) const NAMES: [&[&str]; 3] =
-        [Workload::VARIANTS, Procedure::VARIANTS, Disruption::VARIANTS];
+    pub(crate) const NAMES: [&[&str]; 2] = [Workload::VARIANTS, Procedure::VARIANTS];
 
     pub(crate) fn at(self, member: MemberId, span: Option<Span>) -> Instruction {
         Instruction::Operation(Operation { member, span, what: self })
@@ -190,7 +92,6 @@ impl Activity {
         match self {
             Self::Client(workload) => workload.into(),
             Self::Admin(procedure) => procedure.into(),
-            Self::Fault(fault) => DisruptionKind::from(fault).into(),
         }
     }
 
@@ -206,22 +107,11 @@ impl Activity {
                     | Procedure::OperatorEpisode { .. }
                     | Procedure::Reopen {}
             ),
-            Self::Fault(fault) => !matches!(fault, Disruption::Client(_)),
-        }
-    }
-
-    /// Returns the client that the activity names, if any.
-    pub(crate) fn client(&self) -> Option<&String> {
-        match self {
-            Self::Client(Workload::Recipe(Recipe { client, .. }))
-            | Self::Fault(Disruption::Client(ClientFault { client, .. })) => client.as_ref(),
-            _ => None,
         }
     }
 
     pub(crate) fn needs(&self) -> &'static [Need] {
         match self {
-            Self::Fault(fault) => DisruptionKind::from(fault).needs(),
             Self::Admin(Procedure::ReopenAtFsyncs { .. }) => {
                 &[Need::BuiltInHost, Need::Redb, Need::Replication]
             }
@@ -236,40 +126,10 @@ impl Activity {
         }
     }
 
-    pub(crate) fn impairs(&self) -> Option<Impaired> {
-        match self {
-            Self::Fault(fault) => DisruptionKind::from(fault).impairs(),
-            Self::Admin(Procedure::Rebuild(Rebuild { dry_run: false, .. })) => {
-                Some(Impaired::Cluster)
-            }
-            // A move acts through primitive faults.
-            Self::Admin(_) | Self::Client(_) => None,
-        }
-    }
-
-    /// Returns why the activity is invalid in a cluster of this size, if it is.
-    pub(crate) fn mistake(&self, members: u8) -> Option<String> {
-        // Each peer has three connections, and may be replacing them.
-        let least = 8 * usize::from(members);
-        match self {
-            Self::Fault(Disruption::Descriptors { limit }) if *limit < least => {
-                Some(format!("`limit` is {limit}, but the members need {least}; raise it"))
-            }
-            Self::Fault(Disruption::Client(ClientFault { on: None, call: Some(_), .. })) => {
-                Some("`call` narrows a window; add `on`, or remove it".to_owned())
-            }
-            Self::Fault(Disruption::Client(ClientFault { from: Some(from), action, .. })) => {
-                match action {
-                    ClientAction::CutOff if is_member(*from, members) => None,
-                    ClientAction::CutOff => Some(unknown_member(from, members)),
-                    _ => Some("only `cut-off` takes `from`; remove it".to_owned()),
-                }
-            }
-            Self::Client(Workload::Recipe(recipe)) if recipe.client().is_none() => {
-                Some(format!("`client` must be one of {}", CLIENTS.join(", ")))
-            }
-            _ => None,
-        }
+    /// Returns why the activity is invalid, if it is.
+    pub(crate) fn mistake(&self) -> Option<String> {
+        matches!(self, Self::Client(Workload::Recipe(recipe)) if recipe.client().is_none())
+            .then(|| format!("`client` must be one of {}", CLIENTS.join(", ")))
     }
 }
 
@@ -284,25 +144,19 @@ pub(crate) struct Fields {
 }
 
 impl Operation {
-    /// Parses an operation, or returns `None` if none has this name. A `member` that the operation does not take is
-    /// ignored, since an `inject` step always has one.
-    pub(crate) fn read(name: &str, fields: Fields) -> Option<Result<Self, toml::de::Error>> {
+    /// Parses the operation with this name.
+    pub(crate) fn read(name: &str, fields: Fields) -> Result<Self, toml::de::Error> {
         let Fields { member, span, parameters } = fields;
         let variant =
             toml::Value::Table(toml::Table::from_iter([(name.to_owned(), parameters.into())]));
-        let what = match Activity::NAMES.iter().position(|names| names.contains(&name))? {
-            0 => variant.try_into().map(Activity::Client),
-            1 => variant.try_into().map(Activity::Admin),
-            _ => variant.try_into().map(Activity::Fault),
+        let what = if Workload::VARIANTS.contains(&name) {
+            Activity::Client(variant.try_into()?)
+        } else {
+            Activity::Admin(variant.try_into()?)
         };
-        Some(what.and_then(|what| {
-            let member = if what.has_member() { member } else { Some(MemberId(1)) };
-            Ok(Self {
-                member: member.ok_or_else(|| toml::de::Error::missing_field("member"))?,
-                span,
-                what,
-            })
-        }))
+        let member = if what.has_member() { member } else { Some(MemberId(1)) };
+        let member = member.ok_or_else(|| toml::de::Error::missing_field("member"))?;
+        Ok(Self { member, span, what })
     }
 
     pub(crate) fn fields(&self) -> Fields {

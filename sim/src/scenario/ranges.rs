@@ -7,13 +7,18 @@ use std::time::Duration;
 
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
+use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::check::{self, Diagnostic, diagnostic};
+use super::file::Head;
 use super::moments::Wait;
 use super::notation::{Value, elements};
 use super::omitted::{CheckTime, Omitted};
-use super::{Environment, LONGEST, Script, ScriptExpect, ScriptStep, Signed, Span, span, write};
+use super::{
+    Environment, LONGEST, SCHEMA, Script, ScriptExpect, ScriptStep, Signed, Span, span, upgrade,
+    write,
+};
 
 /// The ranges of a file, and the keys that it leaves to the defaults. Equality ignores its layout.
 #[derive(Debug)]
@@ -117,15 +122,19 @@ impl Script {
 }
 
 impl Ranges {
-    /// The file's text, with the script's seed.
+    /// The file's text, in today's schema and with the script's seed.
     pub(super) fn to_toml(&self, script: &Script) -> String {
-        if script.seed == self.highest.seed {
+        let head: Head = toml::from_str(&self.text).expect("the file is valid");
+        let schema = head.schema.into_inner();
+        if script.seed == head.seed && schema == SCHEMA {
             return self.text.clone();
         }
-        let mut table = without_seed(&self.text);
-        // The file's own seed has decided these settings.
-        table.insert("deployment".to_owned(), write::deployment(script).into());
-        format!("{}seed = {}\n{table}", write::story(script), script.seed)
+        let defaults = upgrade::old_defaults(schema, head.seed);
+        let mut document = DeTable::parse(&self.text).expect("the file is valid");
+        upgrade::upgrade(document.get_mut(), schema, &defaults);
+        let mut table = to_table(document);
+        table.remove("schema");
+        format!("{}schema = {SCHEMA}\nseed = {}\n{table}", write::story(script), script.seed)
     }
 }
 
@@ -137,7 +146,10 @@ impl PartialEq for Ranges {
 
 /// Parses a valid file without its seed, which a `Table` may be unable to hold.
 pub(super) fn without_seed(text: &str) -> toml::Table {
-    let mut document = DeTable::parse(text).expect("the file is valid");
+    to_table(DeTable::parse(text).expect("the file is valid"))
+}
+
+fn to_table(mut document: Spanned<DeTable<'_>>) -> toml::Table {
     document.get_mut().remove("seed");
     serde::Deserialize::deserialize(toml::Deserializer::from(document)).expect("it is a table")
 }

@@ -2,16 +2,16 @@
 
 use std::fs;
 
-use lessor::{LeaseOrder, Request};
+use lessor::{LeaseId, LeaseOrder, MemberId, Request, Ttl};
 
 use super::*;
 
-fn scenario(text: &str) -> Scenario {
-    Scenario::parse("a/tale.toml", text).unwrap_or_else(|error| panic!("{error}\n{text}"))
+fn scenario(text: &str) -> Script {
+    Script::from_toml("a/tale.toml", text).unwrap_or_else(|error| panic!("{error}\n{text}"))
 }
 
 fn refusal(text: &str) -> String {
-    match Scenario::parse("x.toml", text) {
+    match Script::from_toml("x.toml", text) {
         Ok(scenario) => panic!("it is accepted: {scenario:?}"),
         Err(error) => error.to_string(),
     }
@@ -50,7 +50,13 @@ fn parse_valid_file() {
     let request = Request::Grant { id: Some(id), ttl: Ttl::from_secs(10) };
     let lessee = Some("a".to_owned());
     let answer = Some(AnswerKind::Ok);
-    let grant = Action::Ask { request, member: None, lessee, answer, patience: None };
+    let grant = Instruction::Request {
+        request,
+        member: None,
+        client: lessee,
+        expected: answer,
+        timeout: None,
+    };
     let member = MemberId(2);
     let crash = Fault::Crash(Crash {
         member,
@@ -61,17 +67,17 @@ fn parse_valid_file() {
     assert_eq!(
         scenario.steps,
         [
-            Step { at: Duration::from_secs(1), line: 14, action: grant },
-            Step { at: Duration::from_millis(1_500), line: 11, action: Action::Fault(crash) },
+            ScriptStep::new(Duration::from_secs(1), 14, grant),
+            ScriptStep::new(Duration::from_millis(1_500), 11, Instruction::Fault(crash)),
         ]
     );
     assert_eq!(scenario.steps.iter().map(|step| step.line).collect::<Vec<_>>(), [14, 11]);
 
     let [herd] = &scenario.herds[..] else { panic!("{:?}", scenario.herds) };
     assert_eq!((herd.over, herd.items, herd.last_lease().get()), (Duration::ZERO, 1, 12));
-    let what = AtMoment::Items(id, vec!["a".into(), "b".into()]);
-    let what = Expectation::At { at: Duration::from_secs(2), member: None, what };
-    assert_eq!(scenario.expects, [Expect { line: 23, what }]);
+    let [expect] = &scenario.expects[..] else { panic!("{:?}", scenario.expects) };
+    assert_eq!((expect.line, expect.at, expect.member), (23, Duration::from_secs(2), None));
+    assert_eq!(expect.condition, Condition::Items(id, vec!["a".into(), "b".into()]));
 }
 
 #[test]
@@ -98,26 +104,27 @@ fn every_feature_round_trips() {
     assert_eq!(scenario(&written), first, "{written}");
     assert_eq!(scenario(&written).to_toml(), written);
     let orders = first.steps.iter().filter_map(|step| match &step.action {
-        Action::Ask { request: Request::Leases { order, .. }, .. } => Some(*order),
-        Action::Ask { .. } | Action::Fault(_) => None,
+        Instruction::Request { request: Request::Leases { order, .. }, .. } => Some(*order),
+        Instruction::Request { .. }
+        | Instruction::Fault(_)
+        | Instruction::Operation(_)
+        | Instruction::Inject(_) => None,
     });
     assert_eq!(orders.collect::<Vec<_>>(), [LeaseOrder::Id, LeaseOrder::Id, LeaseOrder::Expiry]);
 }
 
 #[test]
 fn write_omits_defaults() {
-    let text = "# Told\n#\n# in lines.\nschema = 8\nduration = \"1.5s\"\n\n\
+    let text = "# Told\n#\n# in lines.\nschema = 11\nmembers = 1\nduration = \"1.5s\"\ntimes_from = \"start\"\n\n\
         [deployment]\ncustom_storage = true\n\n\
+        [log]\nname = \"modelled\"\nelection_timeout = \"off\"\n\n\
         [[step]]\nat = \"250ms\"\ngrant = { lease = 7, ttl = \"2h\" }\n\n\
         [[step]]\nat = \"1s\"\ncrash = { member = 1 }\n\n\
         [[expect]]\nat = \"1s\"\nprimary = \"none\"\n";
     assert_eq!(scenario(text).to_toml(), text);
     let defaults = text
-        .replace("schema = 8\n", "schema = 8\nseed = 0\nmembers = 1\n")
-        .replace(
-            "\n\n[[expect]]",
-            "\n\n[log]\ncommit_delay = \"2ms\"\n[config]\nqueue = 4096\n[[expect]]",
-        )
+        .replace("schema = 11\n", "schema = 11\nseed = 0\n")
+        .replace("[log]", "[config]\nqueue = 4096\n[log]\ncommit_delay = \"2ms\"")
         .replace("member = 1 }", "member = 1, when = \"now\", unsynced = \"drop\" }");
     assert_eq!(scenario(&defaults).to_toml(), text);
 }
@@ -126,8 +133,8 @@ fn write_omits_defaults() {
 fn story_keeps_empty_lines() {
     for story in ["", "A\n\nB", "A\n", "\nA", "\n"] {
         let scenario = scenario("schema = 1\nduration = \"9s\"\n");
-        let told = Scenario { story: story.to_owned(), ..scenario };
-        let read = Scenario::parse("a/tale.toml", &told.to_toml()).expect("it is well-formed");
+        let told = Script { story: story.to_owned(), ..scenario };
+        let read = Script::from_toml("a/tale.toml", &told.to_toml()).expect("it is well-formed");
         assert_eq!(read.story, story);
     }
 }
@@ -206,7 +213,7 @@ fn syntax_error_messages() {
 #[test]
 fn guessed_key_gets_a_remedy() {
     let error = |body: &str| {
-        Scenario::parse("x.toml", &format!("schema = 10\n{body}")).unwrap_err().to_string()
+        Script::from_toml("x.toml", &format!("schema = 10\n{body}")).unwrap_err().to_string()
     };
     let herd = |keys: &str| format!("herd = [{{ leases = 2, ttl = '9s', {keys} }}]");
     let recipe = "{ recipe = { client = \"app-1\", op = \"lock\" } }";
@@ -423,11 +430,10 @@ fn invalid_expectations() {
 fn invalid_header() {
     let cases = [
         (
-            "schema = 11\nnew_field = 1",
-            "x.toml:1: the scenario has schema 11, but this version replays schemas 1 to 10; use the lessor-sim that it was written for",
+            "schema = 12\nnew_field = 1",
+            "x.toml:1: the scenario has schema 12, but this version replays schemas 1 to 11; use the lessor-sim that it was written for",
         ),
-        ("duration = \"1s\"", "x.toml:1: `schema` is missing; add it, for example schema = 10"),
-        ("schema = 1", "x.toml:1: `duration` is missing; add it, for example duration = \"60s\""),
+        ("duration = \"1s\"", "x.toml:1: `schema` is missing; add it, for example schema = 11"),
         (
             "schema = 1\nmembers = 8\nduration = \"1s\"",
             "x.toml:2: members is 8, but must be 1 to 7",
@@ -444,9 +450,9 @@ fn invalid_header() {
     for (text, expected) in cases {
         assert_eq!(refusal(text), expected);
     }
-    let other = Scenario::parse("x.toml", "schema = 11");
-    assert!(matches!(other, Err(ScenarioError::OtherSchema { found: 11, line: 1, .. })));
-    let wrong = Scenario::parse("x.toml", "schema = ");
+    let other = Script::from_toml("x.toml", "schema = 12");
+    assert!(matches!(other, Err(ScenarioError::OtherSchema { found: 12, line: 1, .. })));
+    let wrong = Script::from_toml("x.toml", "schema = ");
     assert!(matches!(wrong, Err(ScenarioError::Invalid { line: 1, .. })));
 }
 
@@ -460,11 +466,11 @@ fn invalid_membership_changes() {
     };
     let join = "join = { member = 2 }";
     let leave = "leave = { member = 2 }";
-    let scenario = Scenario::parse("x.toml", &text("raft", &[join, leave])).expect("it is right");
-    let again = Scenario::parse("x.toml", &scenario.to_toml()).expect("it was written");
+    let scenario = Script::from_toml("x.toml", &text("raft", &[join, leave])).expect("it is right");
+    let again = Script::from_toml("x.toml", &scenario.to_toml()).expect("it was written");
     assert_eq!(again.steps.len(), 2);
     assert_eq!(again.to_toml(), scenario.to_toml());
-    assert_eq!(Script::from(&scenario).founders().collect::<Vec<_>>(), [MemberId(1)]);
+    assert_eq!(scenario.founders().collect::<Vec<_>>(), [MemberId(1)]);
     let cases = [
         (
             text("modelled", &[join]),
@@ -493,10 +499,10 @@ fn invalid_membership_changes() {
 fn unreadable_file_names_path() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("x.toml");
-    let absent = Scenario::load(&path).expect_err("it is not there");
+    let absent = Script::from_file(&path).expect_err("it is not there");
     assert!(matches!(&absent, ScenarioError::Io { .. }), "{absent}");
     fs::write(&path, b"schema = 1\n# \xff").expect("the directory is writable");
-    let error = Scenario::load(&path).expect_err("it is no text").to_string();
+    let error = Script::from_file(&path).expect_err("it is no text").to_string();
     let expected =
         format!("{}:2: this line is not UTF-8; save the file as UTF-8 text", path.display());
     assert_eq!(error, expected);

@@ -1,38 +1,65 @@
 //! The parameters of the `trigger` fault.
+#![expect(missing_docs, reason = "docs/reference/scenarios.md describes each")]
 
+use lessor::MemberId;
 use serde::{Deserialize, Serialize};
 use strum::{Display, EnumString, VariantArray};
 
 use super::{Fault, Span};
 
 /// When a window opens, holds it open and runs a burst of requests and faults.
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct TriggerSpec {
-    pub(crate) on: Window,
+#[non_exhaustive]
+pub struct TriggerSpec {
+    pub member: MemberId,
+    #[serde(rename = "for")]
+    pub span: Option<Span>,
+    pub on: Window,
     /// If set, the trigger fires at any member with this role, which then replaces the step's member in `faults`.
-    pub(crate) role: Option<RoleFilter>,
-    pub(crate) hold: Option<Span>,
+    pub role: Option<RoleFilter>,
+    pub hold: Option<Span>,
     /// Whether the modelled log delivers the member's next entries as a snapshot.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) snapshot: bool,
+    pub snapshot: bool,
     /// The pause after each action of the burst.
-    pub(crate) gap: Option<Span>,
+    pub gap: Option<Span>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) requests: Vec<Related>,
+    pub requests: Vec<Related>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) faults: Vec<Fault>,
+    pub faults: Vec<Fault>,
     /// The delay between the burst and a restart.
-    pub(crate) restart_after: Option<Span>,
+    pub restart_after: Option<Span>,
     /// How many times the trigger fires; by default once.
-    pub(crate) times: Option<u32>,
+    pub times: Option<u32>,
+}
+
+impl TriggerSpec {
+    /// Creates a trigger that fires once at this member, and does nothing yet.
+    #[must_use]
+    pub fn new(member: MemberId, on: Window) -> Self {
+        Self {
+            member,
+            span: None,
+            on,
+            role: None,
+            hold: None,
+            snapshot: false,
+            gap: None,
+            requests: Vec::new(),
+            faults: Vec::new(),
+            restart_after: None,
+            times: None,
+        }
+    }
 }
 
 /// An activity of a member that takes several steps.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, VariantArray, Display)]
 #[serde(rename_all = "kebab-case")]
 #[strum(serialize_all = "kebab-case")]
-pub(crate) enum Window {
+#[non_exhaustive]
+pub enum Window {
     Open,
     Election,
     Promotion,
@@ -80,7 +107,8 @@ impl Window {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, Display, EnumString)]
 #[serde(rename_all = "kebab-case")]
 #[strum(serialize_all = "kebab-case")]
-pub(crate) enum RoleFilter {
+#[non_exhaustive]
+pub enum RoleFilter {
     Any,
     Primary,
     /// An elected leader. A trigger's `role` matches it only until it is promoted.
@@ -92,7 +120,8 @@ pub(crate) enum RoleFilter {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, VariantArray, Display)]
 #[serde(rename_all = "kebab-case")]
 #[strum(serialize_all = "kebab-case")]
-pub(crate) enum Related {
+#[non_exhaustive]
+pub enum Related {
     Grant,
     GrantNew,
     Renew,

@@ -1,4 +1,4 @@
-//! Serializes a scenario to TOML, omitting default values. From schema 9 on it states all that the defaults would derive.
+//! Serializes a scenario to TOML, omitting fixed defaults. It states all that the short form would derive.
 
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write as _};
@@ -14,8 +14,8 @@ use crate::model::text;
 use super::check::{DELAYS, default_offset};
 use super::span::{Span, SpanOrOff};
 use super::{
-    AnswerKind, Clocks, Condition, Disks, Ending, Instruction, LockHolders, MemberClock,
-    NetworkSettings, Origin, PartName, Policy, Script, ScriptExpect, ScriptHerd, ScriptStep,
+    AnswerKind, Clocks, Condition, Disks, Ending, Herd, Instruction, LockHolders, MemberClock,
+    NetworkSettings, Origin, PartName, Policy, SCHEMA, Script, ScriptExpect, ScriptStep,
 };
 
 /// The comment at the top of the file.
@@ -31,45 +31,34 @@ pub(super) fn story(scenario: &Script) -> String {
     text
 }
 
-pub(super) fn deployment(scenario: &Script) -> toml::Table {
-    toml::Table::try_from(scenario.deployment.keys(scenario)).expect("it is a struct")
-}
-
 pub(super) fn to_toml(scenario: &Script) -> String {
     let mut text = story(scenario);
-    let is_current = scenario.zero_intervals().next().is_none();
-    let states_all = scenario.schema >= 9;
-    let has_etcd_client = scenario.herds.iter().any(|it| matches!(it.policy, Policy::Etcd { .. }));
     let times_from = match scenario.times_from {
-        Origin::Start => states_all.then_some("start"),
-        Origin::FirstPrimary => Some("first-primary"),
+        Origin::Start => "start",
+        Origin::FirstPrimary => "first-primary",
     };
     let head = Fields::default()
-        // Schema 7 is the last that allows an interval of 0.
-        .field("schema", if is_current { scenario.schema } else { 7 })
+        .field("schema", SCHEMA)
         .field_unless("seed", scenario.seed, &0)
         .field_unless("may_miss", scenario.may_miss, &false)
         .field_unless("twins", scenario.twins, &false)
         .field_unless("commits_twice", scenario.commits_twice, &false)
-        .field_unless(
-            "forwards",
-            scenario.forwards,
-            &((is_current || has_etcd_client) && scenario.host == PartName::DRIVER),
-        )
-        .maybe("members", Some(scenario.members).filter(|it| states_all || *it != 1))
+        .field_unless("forwards", scenario.forwards, &(scenario.host == PartName::DRIVER))
+        .field("members", scenario.members)
         .span("duration", scenario.duration)
-        .maybe("times_from", times_from.map(quoted))
+        .field("times_from", quoted(times_from))
         .maybe("store", part(&scenario.store, &PartName::REDB))
         .maybe("host", part(&scenario.host, &PartName::DRIVER));
     text.push_str(&head.lines());
-    let deployment = deployment(scenario);
+    let deployment =
+        toml::Table::try_from(scenario.deployment.keys(scenario)).expect("it is a struct");
     let tables = [
         (
             "[deployment]",
             Fields(deployment.iter().map(|(key, value)| format!("{key} = {value}")).collect()),
         ),
         ("[config]", config(&scenario.config.all, &scenario.upkeep.default_config())),
-        ("[log]", log(scenario, states_all)),
+        ("[log]", log(scenario)),
         ("[disk]", disks(scenario.disks)),
         ("[network]", network(scenario.network)),
         ("[clocks]", clocks(&scenario.clocks)),
@@ -94,7 +83,7 @@ pub(super) fn to_toml(scenario: &Script) -> String {
         table(&mut text, "[[step]]", &self::step(step));
     }
     for herd in &scenario.herds {
-        table(&mut text, "[[herd]]", &self::herd(herd, states_all));
+        table(&mut text, "[[herd]]", &self::herd(herd));
     }
     for expect in &scenario.expects {
         table(&mut text, "[[expect]]", &expectation(expect));
@@ -188,18 +177,16 @@ fn ending(ending: &Ending, variables: &Variables) -> Fields {
     Fields::default().span("at", ending.at).maybe("core", core)
 }
 
-fn log(scenario: &Script, states_all: bool) -> Fields {
+fn log(scenario: &Script) -> Fields {
     let Script { log, log_name, upkeep, .. } = scenario;
+    let off = (*log_name == PartName::MODELLED).then(|| quoted("off"));
     Fields::default()
-        .maybe(
-            "name",
-            (states_all || *log_name != PartName::MODELLED).then(|| quoted(log_name.as_str())),
-        )
+        .field("name", quoted(log_name.as_str()))
         .field_unless("required", scenario.is_log_required, &false)
         .span_unless("commit_delay", log.commit, DELAYS.commit)
         .span_unless("apply_delay", log.apply, DELAYS.apply)
         .span_unless("confirm_delay", log.confirm, DELAYS.confirm)
-        .maybe("election_timeout", upkeep.election_timeout.map(self::span))
+        .maybe("election_timeout", upkeep.election_timeout.map(self::span).or(off))
         .maybe("compact_every", upkeep.compact_every)
 }
 
@@ -290,14 +277,14 @@ fn fault(fault: &impl Serialize) -> String {
     field.expect("a fault is a table of one field").trim().to_owned()
 }
 
-fn herd(herd: &ScriptHerd, states_all: bool) -> Fields {
+fn herd(herd: &Herd) -> Fields {
     let fields = Fields::default()
         .field("name", quoted(&herd.name))
         .field("leases", herd.leases)
         .field("first_lease", herd.first_lease)
         .span("ttl", herd.ttl.as_duration())
         .span("start", herd.start)
-        .maybe("over", Some(herd.over).filter(|it| states_all || !it.is_zero()).map(span))
+        .span("over", herd.over)
         .maybe("renew_every", herd.renew_every.map(self::span))
         .maybe("until", herd.until.map(self::span))
         .field_unless("items", herd.items, &1)

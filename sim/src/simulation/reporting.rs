@@ -105,7 +105,7 @@ impl Runner {
             rest == *original
                 && start(candidate) == start(original)
                 && (candidate.seed == original.seed || candidate.seed <= OTHER_SEEDS)
-                && self.executor.testbed.validate_script(candidate).is_ok()
+                && self.executor.testbed.validate(candidate).is_ok()
                 && (self.execute(candidate, job, Some(cancelled.clone())))
                     .is_ok_and(|it| is_same(&it))
                 && !cancelled.load(Ordering::Relaxed)

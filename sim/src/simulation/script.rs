@@ -19,7 +19,7 @@ use crate::scenario::{Condition, Environment, PartName, Script, ScriptStep, Span
 const LONGEST_ASSUMED_TTL: Duration = Duration::from_secs(600);
 
 /// The prefix of the comment that gives the fingerprint of the file from which a failure was saved.
-const SAVED_FROM: &str = "Question: ";
+const SAVED_FROM: &str = "Script: ";
 
 /// The file that replaces the drawn faults, with its results and the number of its seeds.
 pub(super) struct Question {
@@ -193,9 +193,9 @@ impl Runner {
             scenario = self.deployed.on_own_log(&scenario)?;
             self.deployed.equip(&mut scenario);
         }
-        self.executor.testbed.validate_script(&scenario).map_err(|error| error.to_string())?;
+        self.executor.testbed.validate(&scenario).map_err(|error| error.to_string())?;
         let clients = &self.deployed.clients;
-        let mut named = scenario.steps.iter().filter_map(|it| it.action.operation()?.what.client());
+        let mut named = scenario.steps.iter().filter_map(|it| it.action.client());
         if let Some(name) = named.find(|name| !clients.contains(name)) {
             return Err(format!(
                 "it names the client {name:?}, but the test has {clients:?}; edit or delete it"

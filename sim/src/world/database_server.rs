@@ -7,7 +7,7 @@ use lessor::{MemberId, Transaction};
 
 use super::World;
 use super::parts::storage::LateCommit;
-use crate::scenario::operation::Disruption;
+use crate::scenario::{Fault, FaultKind};
 
 impl World {
     pub(super) fn lose_lock(&mut self, member: MemberId, until: Duration) {
@@ -21,7 +21,7 @@ impl World {
         member: MemberId,
         process: u64,
     ) -> Result<(), BackendError> {
-        if !self.meets(member, &Disruption::LoseLock {}) {
+        if !self.meets(member, FaultKind::LoseLock) {
             return Ok(());
         }
         Err(self.disconnect_store(member, process, "the store has lost its lock"))
@@ -35,7 +35,7 @@ impl World {
         transaction: Transaction,
     ) -> Result<Transaction, BackendError> {
         let mut late = self.meet_conditions(member, |it| {
-            let Disruption::LateCommit { unfenced } = it else { return None };
+            let Fault::LateCommit { unfenced, .. } = it else { return None };
             Some(*unfenced)
         });
         let Some(unfenced) = late.next() else { return Ok(transaction) };

@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use lessor::{Entry, MemberId};
+use lessor::{Entry, Instant, MemberId};
 
 use super::World;
 use super::parts::process::ProcessState;
 use crate::env::active_faults::Link;
 use crate::judge::health::{Part, parts_of};
-use crate::judge::{ClusterEvent, Health, entry_bytes, message_bytes};
+use crate::judge::{Event, Health, Kind, entry_bytes, message_bytes};
 use crate::scenario::FaultKind;
-use crate::scenario::operation::{DisruptionKind, Impaired};
+use crate::scenario::Impaired;
 
 impl World {
     /// Updates the health record. Call it after each change of the active faults.
@@ -33,7 +33,7 @@ impl World {
         }
     }
 
-    /// Records what an operation impairs as it starts.
+    /// Records what a fault impairs as it starts.
     pub(super) fn impair_at(&mut self, member: MemberId, impaired: Impaired) {
         let links =
             |other| [(member, other), (other, member)].map(|(from, to)| Part::Link { from, to });
@@ -42,7 +42,6 @@ impl World {
             Impaired::Disk => vec![Part::Disk(member)],
             Impaired::Bandwidth => vec![Part::Bandwidth(member)],
             Impaired::Links => self.members().filter(|it| *it != member).flat_map(links).collect(),
-            Impaired::Cluster => return self.disturb_cluster(),
         };
         parts.into_iter().for_each(|part| self.health.record_mut().impair(part, self.run.now()));
         self.update_health();
@@ -63,9 +62,8 @@ impl World {
 
     fn is_faulty(&self, part: Part) -> bool {
         let lasting = self.faults.active();
-        let has = |member, part| {
-            self.conditions(member).any(|it| DisruptionKind::from(it).impairs() == Some(part))
-        };
+        let has =
+            |member, part| self.conditions(member).any(|it| it.kind().impairs() == Some(part));
         match part {
             Part::Process(member) => {
                 let process = self.machines.process(member);
@@ -120,8 +118,13 @@ impl World {
             self.deployment.addresses_replicated();
         }
         if !self.has_ended() {
-            let event = ClusterEvent::Health(self.health.last_sample());
-            self.observers.observe_cluster(self.now(), None, &event);
+            let kind = Kind::Health(self.health.last_sample());
+            self.observers.check(&Event {
+                now: self.now(),
+                member: None,
+                clock: Instant::ZERO,
+                kind,
+            });
         }
     }
 

@@ -28,7 +28,7 @@ pub(super) enum HasEffect {
 pub(super) const IDLE_DISK: &str =
     "nothing wrote to the disk; add a herd with `renew_every` and `writes`";
 
-#[expect(clippy::wildcard_enum_match_arm, reason = "a released enum cannot grow")]
+#[expect(clippy::wildcard_enum_match_arm, reason = "few kinds matter here")]
 impl World {
     /// Injects the built-in fault of a step.
     pub(super) fn inject_fault(&mut self, step: usize, fault: &Fault) {

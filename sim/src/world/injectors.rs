@@ -1,4 +1,4 @@
-//! Starts the built-in operations and users' faults, and runs the injectors of those that have several stages.
+//! Starts the operations and the faults that are not primitive, and runs the injectors of those that have several stages.
 
 use std::time::Duration;
 
@@ -8,8 +8,8 @@ use super::inject::IDLE_DISK;
 use super::parts::agenda::Due;
 use super::{ClientTask, HostAction, World};
 use crate::fault::{Context, EditStore, Effect, Flap, Injector, Load, Registry, Retry, Trigger};
-use crate::scenario::operation::{Activity, Disruption, Impaired, Operation, Procedure, Workload};
-use crate::scenario::{Fault, Injection, Instruction, Span};
+use crate::scenario::operation::{Activity, Operation, Procedure, Rebuild, Workload};
+use crate::scenario::{Fault, Impaired, Injection, Instruction, Span};
 
 pub(super) const LOCKS_NEED_HANDLE: &str =
     "locks, elections and watches need a `Handle`, but the host uses `serve_with`";
@@ -67,17 +67,49 @@ impl World {
             _ if !applies => Started::Done(false),
             Activity::Client(workload) => self.start_workload(member, workload),
             Activity::Admin(procedure) => self.start_procedure(step, member, span, &procedure),
-            Activity::Fault(fault) => self.start_disruption(step, member, span, fault),
         };
-        match started {
-            Started::Running(injector) => return self.start_injector(step, injector, member, span),
-            Started::Done(false) => {
-                return self.faults.outcomes.require(step, self.steps.no_effect(step));
+        if self.record_start(step, member, span, started)
+            && let Activity::Admin(Procedure::Rebuild(Rebuild { dry_run: false, .. })) = what
+        {
+            self.disturb_cluster();
+        }
+    }
+
+    /// Starts a fault that is not primitive.
+    pub(super) fn start_fault(&mut self, step: usize, fault: &Fault) {
+        let kind = fault.kind();
+        // A client's fault names no member, and uses none.
+        let member = fault.members().first().copied().unwrap_or(MemberId(1));
+        self.faults.outcomes.begin(self.run.now(), step, Some(kind.name()), 1);
+        let mut started = Started::Done(false);
+        if self.allows_faults() && self.scenario.offers(kind.needs()) {
+            if let Some(words) = fault.narrate() {
+                let role = self.with_role(member);
+                self.observers.recorder_mut().record(self.run.now(), Some(role), "fault", words);
             }
+            started = self.apply_fault(step, member, fault);
+        }
+        if self.record_start(step, member, fault.span(), started) {
+            kind.impairs().into_iter().for_each(|impaired| self.impair_at(member, impaired));
+        }
+    }
+
+    /// Returns whether the step has begun, and has no injector.
+    fn record_start(
+        &mut self,
+        step: usize,
+        member: MemberId,
+        span: Option<Span>,
+        started: Started,
+    ) -> bool {
+        let has_begun = matches!(started, Started::Done(true) | Started::Waiting);
+        match started {
+            Started::Running(injector) => self.start_injector(step, injector, member, span),
+            Started::Done(false) => self.faults.outcomes.require(step, self.steps.no_effect(step)),
             Started::Done(true) => self.faults.outcomes.record_effect(step),
             Started::Waiting => {}
         }
-        what.impairs().into_iter().for_each(|impaired| self.impair_at(member, impaired));
+        has_begun
     }
 
     pub(super) fn lacks_handle_for(&self, workload: Option<&Workload>) -> bool {
@@ -137,53 +169,37 @@ impl World {
         clippy::wildcard_enum_match_arm,
         reason = "the simulated parts look the others up in `conditions`"
     )]
-    fn start_disruption(
-        &mut self,
-        step: usize,
-        member: MemberId,
-        span: Option<Span>,
-        fault: Disruption,
-    ) -> Started {
-        match fault {
-            Disruption::Client(fault) => {
-                if self.inject_at_clients(step, fault) {
-                    Started::Waiting
-                } else {
-                    Started::Done(false)
-                }
+    fn apply_fault(&mut self, step: usize, member: MemberId, fault: &Fault) -> Started {
+        match fault.clone() {
+            Fault::Client(fault) => {
+                let has_client = self.inject_at_clients(step, fault);
+                return if has_client { Started::Waiting } else { Started::Done(false) };
             }
-            Disruption::EditStore { edit } => {
-                Started::Running(Box::new(EditStore { edit, is_killed: false }))
+            Fault::EditStore { edit, .. } => {
+                return Started::Running(Box::new(EditStore { edit, is_killed: false }));
             }
-            Disruption::Flap { down, up } => Started::Running(Box::new(Flap { down, up })),
-            Disruption::Trigger(spec) => Started::Running(Box::new(Trigger::new(spec))),
-            Disruption::Reset {} => {
+            Fault::Flap { down, up, .. } => return Started::Running(Box::new(Flap { down, up })),
+            Fault::Trigger(spec) => return Started::Running(Box::new(Trigger::new(spec))),
+            Fault::Reset { .. } => {
                 self.network.reset_connections(self.now(), member, step);
-                Started::Waiting
+                return Started::Waiting;
             }
             // The Raft log is in the same file, which no server holds.
-            Disruption::LateCommit { .. } | Disruption::LoseLock {}
+            Fault::LateCommit { .. } | Fault::LoseLock { .. }
                 if self.scenario.log_is_in_store() =>
             {
-                Started::Done(false)
+                return Started::Done(false);
             }
-            lasting => {
-                if lasting == (Disruption::LoseLock {}) {
-                    self.lose_lock(member, self.end_of(span));
-                }
-                if let Disruption::Descriptors { .. } = lasting {
-                    self.faults
-                        .outcomes
-                        .explain(step, "the member never had that many connections");
-                }
-                if let Disruption::ThrottleDisk { .. } = lasting {
-                    self.faults.outcomes.explain(step, IDLE_DISK);
-                }
-                self.machines.storage_mut(member).take_written();
-                self.deployment.impose(step, member, lasting, self.end_of(span));
-                Started::Waiting
+            Fault::LoseLock { span, .. } => self.lose_lock(member, self.end_of(span)),
+            Fault::Descriptors { .. } => {
+                self.faults.outcomes.explain(step, "the member never had that many connections");
             }
+            Fault::ThrottleDisk { .. } => self.faults.outcomes.explain(step, IDLE_DISK),
+            _ => {}
         }
+        self.machines.storage_mut(member).take_written();
+        self.deployment.impose(step, member, fault.clone(), self.end_of(fault.span()));
+        Started::Waiting
     }
 
     fn start_injector(

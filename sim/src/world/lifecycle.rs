@@ -10,7 +10,7 @@ use super::parts::process::{ProcessState, Start};
 use super::{HostAction, World};
 use crate::env::disk::DiskFailures;
 use crate::judge::health::Part;
-use crate::judge::{ClusterEvent, Kind, OverBy};
+use crate::judge::{Kind, OverBy};
 use crate::model::clock::Clock;
 use crate::model::{Metrics, text};
 use crate::scenario::FaultKind;
@@ -189,8 +189,8 @@ impl World {
         let storage = self.machines.storage(member);
         if self.is_running(member, process) && !self.power_is_off(member) && !storage.is_corrupt() {
             let has_lost_its_log = storage.has_lost_log();
-            let failed = ClusterEvent::Failed { error, remedy, has_lost_its_log };
-            self.observe_cluster(Some(member), &failed);
+            let failed = Kind::Remedied { error, remedy, has_lost_its_log };
+            self.check(Some(member), failed);
         }
     }
 

@@ -6,7 +6,7 @@ use lessor::{ExpiredBatch, Instant, Member, MemberId, MemberInput, Output, Reque
 use super::World;
 use super::audit::resources::Resource;
 use super::parts::process::ProcessState;
-use crate::judge::{Finding, Kind, Property};
+use crate::judge::{Finding, Kind, PropertyDef};
 use crate::model::{Metric, Metrics};
 use crate::record::report::Panic;
 use crate::scenario::FaultKind;
@@ -127,7 +127,7 @@ impl World {
         let what = format!(
             "expected the tasks of member {member} to wait or make progress, but one spins: {polls} polls without an event"
         );
-        self.report_violation(Finding::new(Property::S12, what));
+        self.report_violation(Finding::new(PropertyDef::S12, what));
     }
 
     /// Fails the run with a panic, unless an earlier one has.

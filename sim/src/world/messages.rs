@@ -13,7 +13,7 @@ use crate::env::active_faults::Link;
 use crate::env::consensus::Consensus;
 use crate::env::packet::{Content, Packet};
 use crate::judge::health::Part;
-use crate::judge::{ClusterEvent, Disturbance, Kind};
+use crate::judge::{Disturbance, Kind};
 use crate::scenario::client_fault::Exposure;
 use crate::scenario::{Fault, PartName};
 
@@ -119,10 +119,7 @@ impl World {
             && self.log.leader().is_none()
             && let Some(Activity::Vote { term, candidate }) = packet.activity()
         {
-            self.observe_cluster(
-                Some(from),
-                &ClusterEvent::Voted { member: from, term, candidate },
-            );
+            self.check(Some(from), Kind::Voted { member: from, term, candidate });
         }
         (packet, link)
     }

@@ -25,7 +25,7 @@ use self::parts::run::{Phase, Run};
 use self::parts::steps::{Steps, Task};
 use crate::env::lessee::Lessee;
 use crate::judge::parts::Parts;
-use crate::judge::{ClusterEvent, Event, Finding, Kind, Registry, Role, Topic};
+use crate::judge::{Event, Finding, Kind, Registry, Role, Topic};
 use crate::record::events::Detail;
 use crate::record::recorder::WithRole;
 use crate::record::trace::{Focus, Line};
@@ -66,7 +66,7 @@ pub use self::parts::run::Fork;
 pub(crate) use self::recorded::Recorded;
 pub use self::recorded::Recording;
 pub(crate) use self::reopen::Recovered;
-#[cfg(not(lessor_sim_no_cli))]
+#[cfg(feature = "cli")]
 pub(crate) use self::report::REQUIREMENTS;
 
 /// A scenario that is being run.
@@ -373,6 +373,9 @@ impl World {
                 self.faults.outcomes.record_effect(step);
                 self.send_request(Caller::Step(step), to, self.steps.request(step), false);
             }
+            Some(Task::Fault(fault)) if !fault.kind().is_primitive() => {
+                return self.start_fault(step, &fault);
+            }
             Some(Task::Fault(fault)) => {
                 self.inject_fault(step, &fault);
                 self.update_health();
@@ -410,9 +413,11 @@ impl World {
         }
     }
 
-    pub(crate) fn observe_cluster(&mut self, member: Option<MemberId>, event: &ClusterEvent<'_>) {
+    /// Passes an event to the checkers, but not to the trace or the injectors.
+    pub(crate) fn check(&mut self, member: Option<MemberId>, kind: Kind<'_>) {
         if !self.has_ended() {
-            self.observers.observe_cluster(self.now(), member, event);
+            let clock = member.map_or(Instant::ZERO, |member| self.clock(member).read(self.now()));
+            self.observers.check(&Event { now: self.now(), member, clock, kind });
         }
     }
 

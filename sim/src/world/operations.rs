@@ -9,9 +9,8 @@ use lessor::{LogIndex, MemberId};
 use super::inject::HasEffect;
 use super::parts::process::ProcessState;
 use super::{HostAction, World};
-use crate::judge::{ClusterEvent, Exchange, Kind};
+use crate::judge::{Exchange, Kind};
 use crate::model::HostData;
-use crate::scenario::operation::Disruption;
 use crate::scenario::{Fault, FaultKind, Need, PartName};
 
 /// A store from which a cluster can be bootstrapped.
@@ -61,7 +60,7 @@ impl World {
     }
 
     /// The lasting faults of a member, besides the primitive ones.
-    pub(crate) fn conditions(&self, member: MemberId) -> impl Iterator<Item = &Disruption> {
+    pub(crate) fn conditions(&self, member: MemberId) -> impl Iterator<Item = &Fault> {
         self.deployment.conditions(self.now(), member).map(|(_, condition)| condition)
     }
 
@@ -69,7 +68,7 @@ impl World {
     pub(crate) fn meet_conditions<T>(
         &mut self,
         member: MemberId,
-        select: impl Fn(&Disruption) -> Option<T>,
+        select: impl Fn(&Fault) -> Option<T>,
     ) -> std::vec::IntoIter<T> {
         let conditions = self.deployment.conditions(self.run.now(), member);
         let met = conditions.filter_map(|(step, condition)| {
@@ -79,29 +78,29 @@ impl World {
     }
 
     /// As `meet_conditions`, for one without parameters. Returns whether the member has it.
-    pub(super) fn meets(&mut self, member: MemberId, condition: &Disruption) -> bool {
-        self.meet_conditions(member, |it| (it == condition).then_some(())).next().is_some()
+    pub(super) fn meets(&mut self, member: MemberId, kind: FaultKind) -> bool {
+        self.meet_conditions(member, |it| (it.kind() == kind).then_some(())).next().is_some()
     }
 
     pub(crate) fn refuses_connections(&mut self, member: MemberId) -> bool {
-        self.meets(member, &Disruption::Refuse {})
+        self.meets(member, FaultKind::Refuse)
     }
 
     pub(crate) fn cannot_spool(&mut self, member: MemberId) -> bool {
-        self.meets(member, &Disruption::FullSpool {})
+        self.meets(member, FaultKind::FullSpool)
     }
 
     /// Whether a member lacks the descriptors to have this many connections open.
     pub(crate) fn lacks_descriptors(&mut self, member: MemberId, wanted: usize) -> bool {
         let is_exceeded =
-            |it: &_| matches!(it, Disruption::Descriptors { limit } if wanted > *limit);
+            |it: &_| matches!(it, Fault::Descriptors { limit, .. } if wanted > *limit);
         self.meet_conditions(member, |it| is_exceeded(it).then_some(())).next().is_some()
     }
 
     /// A member's bandwidth, in bytes per second for each connection.
     pub(super) fn bandwidth(&mut self, member: MemberId) -> u32 {
-        let limit = |it: &Disruption| {
-            let Disruption::Throttle { bytes_per_second } = it else { return None };
+        let limit = |it: &Fault| {
+            let Fault::Throttle { bytes_per_second, .. } = it else { return None };
             Some(bytes_per_second.get())
         };
         self.meet_conditions(member, limit).min().unwrap_or(100 << 20)
@@ -248,22 +247,19 @@ impl World {
         let Restored { file, stored, data, backup_index, persisted } = match restored {
             Ok(restored) => restored,
             Err(error) => {
-                return self.observe_cluster(Some(founder), &ClusterEvent::RestoreFailed(&error));
+                return self.check(Some(founder), Kind::RestoreFailed(&error));
             }
         };
         if let Some(backup_index) = backup_index {
             let expected = &self.observers.oracle().state_at(backup_index);
             let stored = &stored;
-            self.observe_cluster(
-                Some(founder),
-                &ClusterEvent::Restored { stored, expected, persisted },
-            );
+            self.check(Some(founder), Kind::Restored { stored, expected, persisted });
         } else {
             let difference = self.difference_from_log(&stored, data.as_ref(), persisted);
             let applied = stored.applied;
             let difference = difference.as_deref();
-            let left = ClusterEvent::LeftGroup { applied, persisted, difference };
-            self.observe_cluster(Some(founder), &left);
+            let left = Kind::LeftGroup { applied, persisted, difference };
+            self.check(Some(founder), left);
         }
         if dry_run {
             return;

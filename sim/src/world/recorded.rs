@@ -14,7 +14,7 @@ use lessor::{
 use super::parts::observers::Observers;
 use crate::env::disk::DiskFailures;
 use crate::env::raft::Note;
-use crate::judge::{Asker, Event, Kind};
+use crate::judge::{Asker, Event, Kind, PropertyDef};
 use crate::model::clock::Clock;
 use crate::model::text;
 use crate::model::{HostData, State};
@@ -175,8 +175,12 @@ impl Recorded {
 
     pub(crate) fn report(&mut self) -> Report {
         let mut report = self.observers.report(&self.scenario, self.now, |_| None);
-        let unchecked = report.judged.iter().filter(|(_, count)| *count == 0);
-        report.hidden = unchecked.map(|(property, _)| property.id()).collect();
+        let unchecked = report
+            .judged
+            .by_id()
+            .take(PropertyDef::CATALOGUE.len())
+            .filter(|(_, count)| *count == 0);
+        report.hidden = unchecked.map(|(id, _)| id).collect();
         report.seed = 0;
         report.may_miss = true;
         report.events = self.observers.take_events(&self.scenario, &report);

@@ -10,7 +10,7 @@ use lessor_raft::machine::SavedLog;
 
 use super::World;
 use crate::env::disk::FaultyDisk;
-use crate::judge::{Finding, Property};
+use crate::judge::{Finding, PropertyDef};
 use crate::model::{HostData, text};
 
 /// What a crash image holds.
@@ -71,10 +71,10 @@ impl World {
 
     fn verify_image(&self, member: MemberId, image: Recovery) -> Result<Option<SavedLog>, Finding> {
         let Recovered { stored, data, log, detached } = image.map_err(|error| {
-            broken(Property::S4b, member, format!("would not recover: {error}"))
+            broken(PropertyDef::S4b, member, format!("would not recover: {error}"))
         })?;
         let differs =
-            |what| broken(Property::S4, member, format!("would differ from the log: {what}"));
+            |what| broken(PropertyDef::S4, member, format!("would differ from the log: {what}"));
         let oracle = self.observers.oracle();
         let applied = stored.applied;
         if applied > oracle.last_committed() {
@@ -101,7 +101,7 @@ impl World {
             };
             if let Some(what) = difference {
                 let what = format!("would not leave its group with its whole log: {what}");
-                return Err(broken(Property::S4a, member, what));
+                return Err(broken(PropertyDef::S4a, member, what));
             }
         }
         Ok(Some(log))
@@ -129,7 +129,7 @@ impl World {
             let [found, expected] = [&voters, self.deployment.voters()]
                 .map(|it| text::list(&Vec::from_iter(it), "none").to_string());
             let what = format!("would have the voters {found} instead of {expected}");
-            return Err(broken(Property::S4, member, what));
+            return Err(broken(PropertyDef::S4, member, what));
         }
         let voters = log.voters_at(log.committed);
         let grants = |voter: &&MemberId| all.get(voter).is_some_and(|its| its.last <= log.last);
@@ -142,11 +142,11 @@ impl World {
         let what = format!(
             "would end at {end} and lack the committed entry {committed}, yet members {votes} could elect it"
         );
-        Err(broken(Property::S4a, member, what))
+        Err(broken(PropertyDef::S4a, member, what))
     }
 }
 
-fn broken(property: Property, member: MemberId, what: impl std::fmt::Display) -> Finding {
+fn broken(property: PropertyDef, member: MemberId, what: impl std::fmt::Display) -> Finding {
     let what = format!("after a power cut the store of member {member} {what}");
     Finding::new(property, what).of(member)
 }

@@ -266,7 +266,7 @@ impl World {
             return;
         }
         let is_healed = !self.allows_faults();
-        let timeout = self.scenario.upkeep.election_timeout;
+        let timeout = self.scenario.upkeep.election_timeout.filter(|_| self.log.is_modelled());
         let Some(timeout) = timeout.or(is_healed.then_some(ELECTION_TIMEOUT)) else { return };
         if self.is_led() {
             self.log.clear_election();

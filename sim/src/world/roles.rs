@@ -101,13 +101,12 @@ impl World {
                 self.agenda.plan(waited + POLL_INTERVAL, Due::FirstPrimary(waited + POLL_INTERVAL));
                 return;
             }
-            let hint = if self.shows_roles() { "" } else { ", because roles need the tap" };
             let line = format!(
-                "`times_from` had no effect: no primary was seen within {}{hint}",
+                "`times_from` had no effect: no primary was seen within {}",
                 text::span(waited)
             );
             // The default applies also to a host that shows no roles. Its election is due by now.
-            if self.shows_roles() || !self.scenario.awaits_primary_by_default() {
+            if self.shows_roles() {
                 self.faults.outcomes.report_other(line);
             }
         }

@@ -11,10 +11,10 @@ use super::{HostAction, World};
 use crate::env::disk::{Counters, FaultyDisk};
 use crate::judge::health::Part;
 use crate::judge::parts::StorePart;
-use crate::judge::{Exchange, Finding, Kind, Property};
+use crate::judge::{Exchange, Finding, Kind, PropertyDef};
 use crate::model::HostData;
+use crate::scenario::Fault;
 use crate::scenario::FaultKind;
-use crate::scenario::operation::Disruption;
 
 impl World {
     pub(crate) fn disk(&self, member: MemberId) -> FaultyDisk {
@@ -76,8 +76,8 @@ impl World {
 
     /// How long a throttled disk takes for the bytes written since the last call.
     fn write_time(&mut self, member: MemberId) -> Duration {
-        let limit = |it: &Disruption| {
-            let Disruption::ThrottleDisk { bytes_per_second } = it else { return None };
+        let limit = |it: &Fault| {
+            let Fault::ThrottleDisk { bytes_per_second, .. } = it else { return None };
             Some(*bytes_per_second)
         };
         let Some(rate) = self.meet_conditions(member, limit).min() else {
@@ -104,7 +104,7 @@ impl World {
         if is_edited {
             let what =
                 format!("expected member {member} to reject its edited store, but it opened");
-            self.report_violation(Finding::new(Property::S4d, what));
+            self.report_violation(Finding::new(PropertyDef::S4d, what));
         }
         if let Some(data) = data {
             self.check_host_data(member, data);

@@ -51,15 +51,13 @@ impl World {
 
     /// Whether a loop's call gets no response from this member's machine.
     pub(super) fn is_silent_to(&self, number: usize, member: MemberId) -> bool {
-        self.scenario.has_realistic_connections()
-            && self.herds.client(number).is_loop()
-            && self.power_is_off(member)
+        self.herds.client(number).is_loop() && self.power_is_off(member)
     }
 
     /// Whether a herd's client would wait for this member, rather than see at once that it cannot connect.
     pub(super) fn takes_calls_of(&self, number: usize, member: MemberId) -> bool {
-        let is_known = !self.scenario.has_realistic_connections() || self.has_joined(member);
-        is_known && (self.machines.is_up(member) || self.is_silent_to(number, member))
+        self.has_joined(member)
+            && (self.machines.is_up(member) || self.is_silent_to(number, member))
     }
 
     /// Lets a loop wait for a machine without power, until its call times out.

@@ -9,7 +9,7 @@ use super::World;
 use super::parts::process::Start;
 use crate::env::raft::Note;
 use crate::judge::parts::LogPart;
-use crate::judge::{Finding, Kind, Property, Subject};
+use crate::judge::{Finding, Kind, PropertyDef, Subject};
 use crate::scenario::PartName;
 
 impl World {
@@ -148,7 +148,7 @@ impl World {
             let what =
                 format!("expected a snapshot of a committed index, at most {last}, got {index}");
             self.report_violation(
-                Finding::new(Property::S5, what).of(member).with([Subject::Entry(last)]),
+                Finding::new(PropertyDef::S5, what).of(member).with([Subject::Entry(last)]),
             );
         }
     }

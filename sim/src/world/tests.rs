@@ -7,7 +7,7 @@ use lessor::MemberId;
 
 use super::{HostAction, World};
 use crate::env::packet::Content;
-use crate::judge::Property;
+use crate::judge::PropertyDef;
 use crate::record::coverage::MARKS;
 use crate::scenario::{Fault, PartName, Script, Span};
 
@@ -28,8 +28,7 @@ fn unmet_needs_hide() {
         "host-command-refused",
     ];
     let hidden = world.report().hidden;
-    let ids = Property::ALL.map(Property::id);
-    assert!(ids.iter().all(|id| hidden.contains(id) || crate::compat::successor(id).is_some()));
+    assert!(PropertyDef::CATALOGUE.iter().all(|property| hidden.contains(property.id)));
     assert!(MARKS.iter().all(|(_, mark, _)| hidden.contains(mark)));
     world.parts_mut().is_tapped = true;
     world.parts_mut().log = crate::judge::parts::LogPart::Testbed { is_started: true };

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use lessor_sim::host::Testbed;
 use lessor_sim::record::report::{Report, Verdict};
-use lessor_sim::scenario::Scenario;
+use lessor_sim::scenario::Script;
 
 fn replay(settings: &str, steps: &[(&str, &str)]) -> Report {
     let steps = steps.iter().map(|(at, what)| format!("[[step]]\nat = '{at}'\n{what}\n"));
     let text = format!("schema = 2\nmay_miss = true\n{settings}\n{}", steps.collect::<String>());
-    let report = Testbed::new().replay(&Scenario::parse("x.toml", &text).expect("it is valid"));
+    let report = Testbed::new().replay(&Script::from_toml("x.toml", &text).expect("it is valid"));
     assert_eq!(report.verdict(), Verdict::Clean, "{:?}", report.violations);
     report
 }

@@ -3,8 +3,6 @@
 use std::path::Path;
 use std::process::{Command, Output};
 
-use lessor_sim::judge::Property;
-
 fn sim(arguments: &[&str]) -> Output {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("sim is in the workspace");
     let mut command = Command::new(env!("CARGO_BIN_EXE_lessor-sim"));
@@ -88,9 +86,9 @@ fn invalid_scenario_exits_2() {
 
 #[test]
 fn unsupported_schema_rejected() {
-    let (code, message) = refused("schema = 11\n");
+    let (code, message) = refused("schema = 12\n");
     assert_eq!(code, 125);
-    assert!(message.contains("schema 11, but this version replays schemas 1 to 10"), "{message}");
+    assert!(message.contains("schema 12, but this version replays schemas 1 to 11"), "{message}");
 }
 
 #[test]
@@ -313,8 +311,9 @@ fn member_logs_use_virtual_time() {
 #[test]
 fn list_properties() {
     let table = stdout(&sim(&["properties"]));
-    assert!(Property::ALL.iter().all(|property| table.contains(property.title())), "{table}");
-    assert_eq!(Property::S10.broken_by(), "etcd #9360, #9496, #9699, #11495; bug 15, 16, 47, 49");
+    let rate_limit = "expiry rate limit (S10)\n    needs a clock that does not step back\n    \
+                      violated by etcd #9360, #9496, #9699, #11495; bug 15, 16, 47, 49\n";
+    assert!(table.contains(rate_limit), "{table}");
     let json = stdout(&sim(&["properties", "--json", "-"]));
     let json: serde_json::Value = serde_json::from_str(&json).expect("it is JSON");
     let ids: Vec<&str> = json["properties"]
@@ -323,8 +322,8 @@ fn list_properties() {
         .iter()
         .filter_map(|p| p["id"].as_str())
         .collect();
-    let all: Vec<&str> = Property::ALL.iter().map(|property| property.id()).collect();
-    assert!(ids.starts_with(&all) && ids.contains(&"L13"), "{ids:?}");
+    assert!(["S1", "SPEC", "L13"].iter().all(|id| ids.contains(id)), "{ids:?}");
+    assert!(ids.iter().all(|id| table.contains(&format!(" ({id})\n"))), "{table}");
 }
 
 #[test]

@@ -7,7 +7,7 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
-use lessor_sim::scenario::{MOST_BYTES, Scenario, ScenarioError};
+use lessor_sim::scenario::{MOST_BYTES, ScenarioError, Script};
 use tempfile::TempDir;
 use test_support::machine;
 
@@ -231,7 +231,10 @@ fn result_directory_creation_and_cleanup() {
     let (_directory, wrong) = file("wrong.toml", FAILING);
     let short = path("some/folders/short.toml");
     assert_eq!(sim(&["shrink", &wrong, "-o", &short, "--time", "1h"]).0, 1);
-    assert!(Scenario::load(Path::new(&short)).is_ok_and(|short| short.may_miss));
+    assert!(
+        Script::from_file(Path::new(&short))
+            .is_ok_and(|short| short.to_toml().contains("may_miss = true"))
+    );
     let result = path("more/result.json");
     assert_eq!(sim(&["run", CLEAN, "--json", &result]).0, 0);
     let before = fs::read_to_string(&result).expect("it exists");
@@ -478,7 +481,7 @@ fn special_files_rejected_without_blocking() {
     let large = directory.path().join("large.toml");
     let made = File::create(&large).and_then(|file| file.set_len(MOST_BYTES + 1));
     made.expect("a sparse file needs no space");
-    let refused = Scenario::load(&large);
+    let refused = Script::from_file(&large);
     assert!(matches!(refused, Err(ScenarioError::TooLarge { .. })), "{refused:?}");
     let (code, _, errors) = sim(&[OsStr::new("replay"), large.as_os_str()]);
     assert_eq!(code, 2);
@@ -540,8 +543,8 @@ fn large_scenario_parses_in_one_pass() {
     for step in 0..40_000 {
         text.push_str(&format!("[[step]]\nat = \"{step}ms\"\nlookup = {{ lease = 7 }}\n"));
     }
-    let scenario = Scenario::parse("many.toml", &text).expect("it is one");
-    assert_eq!(scenario.steps.last().map(|step| step.line), Some(3 + 3 * 39_999));
+    let scenario = Script::from_toml("many.toml", &text).expect("it is one");
+    assert_eq!(scenario.to_toml().matches("[[step]]").count(), 40_000);
 }
 
 // Miscellaneous

@@ -11,8 +11,11 @@ use std::process::Command;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use lessor::driver::FlightRecorder;
 use lessor::recording::{Reader, Record};
+use lessor_sim::host::Testbed;
 use lessor_sim::record::lanes::{View, lanes};
 use lessor_sim::record::picture::picture;
+use lessor_sim::record::report::Verdict;
+use lessor_sim::scenario::{SCHEMA, Script};
 use serde_json::{Value, json};
 
 /// A release, by the name of its directory of fixtures.
@@ -38,12 +41,11 @@ fn scenarios_load() {
         load(release, "scenario.toml");
         load(release, "scenario-raft.toml");
     }
-    load(V0_1_1, "scenario-1.toml");
     for release in [V0_1_5, V0_1_6, V0_1_7] {
         load(release, "scenario-late-commit.toml");
         load(release, "scenario-lose-lock.toml");
     }
-    // A file with ranges is written back as it is, so only its expectations show that it was understood.
+    // A file with ranges is written back key by key, so only its expectations show that it was understood.
     for (release, name) in [
         (V0_1_6, "scenario-roles.toml"),
         (V0_1_7, "scenario-roles.toml"),
@@ -51,7 +53,7 @@ fn scenarios_load() {
         (V0_1_7, "scenario-ttls.toml"),
     ] {
         let text = release.text(name);
-        assert_eq!(release.sim(&["replay", name, "--scenario"]), text);
+        assert_same_scenario(&release.sim(&["replay", name, "--scenario"]), &text);
         let summary = release.sim(&["fuzz", name, "--seeds", "2"]);
         assert_eq!(
             summary.matches("was met in 2 of 2").count(),
@@ -60,31 +62,46 @@ fn scenarios_load() {
     }
 }
 
+/// Each fixture has the features that its schema added.
 #[test]
-fn schemas_round_trip() {
-    let rewrite = |text| lessor_sim::scenario::Scenario::parse("x", text).unwrap().to_toml();
-    let two = include_str!("../fixtures/scenario-2.toml");
-    let three = include_str!("../fixtures/scenario-3.toml");
-    assert_same_scenario(&rewrite(two), two);
-    let four = include_str!("../fixtures/scenario-4.toml");
-    let five = include_str!("../fixtures/scenario-5.toml");
-    for (schema, text) in (3..).zip([three, four, five]) {
-        let current = text.replace(&format!("schema = {schema}"), "schema = 8");
-        // Each schema omits its own default.
-        assert_eq!(
-            rewrite(text).replace("forwards = false\n", ""),
-            current.replace("forwards = true\n", "")
-        );
-        assert_ne!(rewrite(text).contains("forwards"), text.contains("forwards"));
+fn each_schema_keeps_its_keys_and_verdict() {
+    for schema in 1..=SCHEMA {
+        let path = Release("").fixture(&format!("scenario-{schema}.toml"));
+        let text = fs::read_to_string(&path).unwrap();
+        assert!(text.contains(&format!("schema = {schema}\n")), "{path:?}");
+        let old = Script::from_file(&path).unwrap();
+        assert_same_scenario(&old.to_toml(), &text);
+        let new = Script::from_toml(&path, &old.to_toml()).unwrap();
+        let [old, new] = [old, new].map(|script| Testbed::new().replay(&script));
+        assert_eq!(old.verdict(), Verdict::Clean, "{path:?}: {:?}", Vec::from_iter(old.findings()));
+        assert_eq!(old.trace.hash(), new.trace.hash(), "{path:?}");
     }
 }
 
 #[test]
+fn old_defaults_are_stated() {
+    let text = "schema = 6\nseed = 4\nduration = '9s'\nconfig.retry_interval = '0s'\n\
+                herd = [{ leases = 2, ttl = '3s' }]\n\
+                step = [{ at = '1s', recipe = { op = 'lock', ttl = '4s' } }]";
+    let written = Script::from_toml("x", text).unwrap().to_toml();
+    let expected = json!({
+        "members": 1, "forwards": false, "times_from": "start",
+        "deployment": { "custom_storage": true },
+        "config": { "retry_interval": "1ms" },
+        "log": { "name": "modelled", "election_timeout": "off" },
+        "herd": [{ "over": "0s" }],
+        "step": [{ "recipe": { "hold": "0s" } }],
+    });
+    assert_includes(&toml::from_str(&written).unwrap(), &expected, "written");
+    assert!(!written.contains("4s"), "only `open` has used a `ttl`: {written}");
+}
+
+#[test]
 fn seeds_are_saved_whole() {
-    let testbed = lessor_sim::host::Testbed::new();
-    for scenario in (0..200).map(|seed| testbed.scenario(seed)) {
-        let loaded = lessor_sim::scenario::Scenario::parse(&scenario.name, &scenario.to_toml());
-        assert_eq!(loaded.unwrap(), scenario);
+    for testbed in [Testbed::new(), Testbed::new().with_log("raft").unwrap()] {
+        for scenario in (0..700).map(|seed| testbed.scenario(seed)) {
+            assert_eq!(Script::from_toml(&scenario.name, &scenario.to_toml()).unwrap(), scenario);
+        }
     }
 }
 
@@ -280,38 +297,30 @@ fn parse(json: &str) -> Value {
     serde_json::from_str(json).unwrap()
 }
 
-fn assert_same_scenario(actual: &str, expected: &str) {
-    let migrated =
-        expected.replace("patience = ", "timeout = ").replace("piece = ", "chunk_size = ");
-    let mut migrated: Value = toml::from_str(&migrated).unwrap();
+/// Checks that a scenario in today's schema has all that an older file states, and its comment.
+fn assert_same_scenario(actual: &str, stored: &str) {
+    let renamed = stored.replace("patience = ", "timeout = ").replace("piece = ", "chunk_size = ");
+    let mut expected: Value = toml::from_str(&renamed).unwrap();
+    to_current_schema(&mut expected);
     let mut loaded: Value = toml::from_str(actual).unwrap();
-    let tuning = to_current_schema(&mut migrated);
-    let deployment = loaded.as_object_mut().unwrap().remove("deployment").unwrap_or(json!({}));
-    assert_includes(&deployment, &tuning, "deployment");
-    // Schema 7 has other defaults for two settings, so only their values must agree, and not whether they are written.
-    let config = |text| lessor_sim::scenario::Scenario::parse("x", text).ok().map(|it| it.config);
-    assert_eq!(config(actual), config(expected));
-    for key in ["min_ttl", "extend"] {
-        if loaded["config"][key].is_null() || migrated["config"][key].is_null() {
-            loaded["config"][key] = Value::Null;
-            migrated["config"][key] = Value::Null;
-        }
+    // The writer leaves out default values, so compare the values of these.
+    let [old, new] = [stored, actual].map(|text| Script::from_toml("x", text).unwrap());
+    assert_eq!((&old.config, old.forwards, old.seed), (&new.config, new.forwards, new.seed));
+    for scenario in [&mut expected, &mut loaded] {
+        scenario
+            .as_object_mut()
+            .unwrap()
+            .retain(|key, _| !["config", "forwards", "seed"].contains(&&**key));
     }
-    assert_eq!(loaded, migrated);
-    assert!(
-        expected.lines().filter(|line| line.starts_with('#')).all(|line| actual.contains(line))
-    );
+    assert_includes(&loaded, &expected, "scenario");
+    let mut story = stored.lines().take_while(|line| line.starts_with('#'));
+    assert!(story.all(|line| actual.contains(line)), "{actual}");
 }
 
-/// Gives each `inject` step its own name. Removes and returns the settings of `deployment` or of a `tune` step.
-fn to_current_schema(scenario: &mut Value) -> Value {
+/// Gives each `inject` step its own name, and moves the settings of a `tune` step to `deployment`.
+fn to_current_schema(scenario: &mut Value) {
     let mut tuning = scenario.as_object_mut().unwrap().remove("deployment").unwrap_or(json!({}));
-    // Schema 8 refuses an interval of 0.
-    let is_current = scenario.pointer("/config/retry_interval").is_none_or(|it| it != "0s");
-    scenario["schema"] = if is_current { 8 } else { 7 }.into();
-    if is_current && scenario.as_object_mut().unwrap().remove("forwards").is_none() {
-        scenario["forwards"] = false.into();
-    }
+    scenario["schema"] = SCHEMA.into();
     scenario["step"].as_array_mut().unwrap().retain_mut(|step| {
         let Some(Value::Object(mut fields)) = step.as_object_mut().unwrap().remove("inject") else {
             return true;
@@ -328,7 +337,9 @@ fn to_current_schema(scenario: &mut Value) -> Value {
         *(if name == "tune" { &mut tuning } else { &mut step[name] }) = fields.into();
         name != "tune"
     });
-    tuning
+    if tuning != json!({}) {
+        scenario["deployment"] = tuning;
+    }
 }
 
 /// Equality, except that objects in `actual` may have gained fields.

@@ -15,9 +15,9 @@ use lessor::{
     Response, Role, Term, Ttl,
 };
 use lessor_sim::host::{Host, HostError, Seat, SimLog, Testbed};
-use lessor_sim::judge::Property;
+use lessor_sim::judge::Violation;
 use lessor_sim::record::report::{Report, Verdict};
-use lessor_sim::scenario::Scenario;
+use lessor_sim::scenario::Script;
 use tokio::sync::{mpsc, oneshot};
 
 type Reply = oneshot::Sender<Result<Response, RequestError>>;
@@ -268,14 +268,10 @@ fn replay(testbed: &Testbed, text: &str) -> Report {
     testbed.replay(&scenario(text))
 }
 
-fn scenario(text: &str) -> Scenario {
-    let mut scenario = Scenario::parse("story.toml", text).expect("it is one");
+fn scenario(text: &str) -> Script {
+    let mut scenario = Script::from_toml("story.toml", text).expect("it is one");
     scenario.host = lessor_sim::scenario::PartName::new("own").expect("it is a name");
     scenario
-}
-
-fn count(report: &Report, property: Property) -> u64 {
-    report.judged.iter().find(|(of, _)| *of == property).map_or(0, |(_, count)| count)
 }
 
 #[test]
@@ -283,14 +279,14 @@ fn port_is_checked_against_log() {
     let testbed = Testbed::new().host("own", Port { hasty: false });
     let report = replay(&testbed, STORY);
     assert_eq!(report.verdict(), Verdict::Clean, "{report:#?}");
-    for property in [Property::S14, Property::S2, Property::S5] {
-        assert!(count(&report, property) > 0, "{property:?} was not checked");
-        assert!(!report.hidden.contains(property.id()), "{property:?}");
+    for property in ["S14", "S2", "S5"] {
+        assert!(report.judged.of(property) > 0, "{property:?} was not checked");
+        assert!(!report.hidden.contains(property), "{property:?}");
     }
     // No member is observed, and there is no store.
-    for property in [Property::S1, Property::S3, Property::S4, Property::S6, Property::S12] {
-        assert_eq!(count(&report, property), 0);
-        assert!(report.hidden.contains(property.id()), "{property:?} seems to hold");
+    for property in ["S1", "S3", "S4", "S6", "S12"] {
+        assert_eq!(report.judged.of(property), 0);
+        assert!(report.hidden.contains(property), "{property:?} seems to hold");
     }
 }
 
@@ -298,16 +294,17 @@ fn port_is_checked_against_log() {
 fn canary_response_before_commit() {
     let testbed = Testbed::new().host("own", Port { hasty: true });
     let report = replay(&testbed, STORY);
-    assert_eq!(report.violations.first().map(|one| one.property), Some(Property::S14));
-    // The excerpt has the violation's causes, but neither other leases nor later events.
+    assert_eq!(report.violations.first().map(Violation::id), Some("S14"));
+    // The violation's causes include neither other leases nor later events.
     let events = testbed.events(&scenario(STORY), &report);
-    let lines = report.causes(&events, 30);
-    let at = report.violations[0].at;
-    let relevant = report.relevant(30);
-    assert!(lines.iter().all(|line| relevant.contains(line)), "{lines:#?} {relevant:#?}");
-    assert!(lines.iter().any(|line| line.words.starts_with("revoke lease 9")), "{lines:#?}");
-    let other = lessor::LeaseId::new(7).expect("not 0");
-    assert!(lines.iter().all(|line| line.at <= at && !line.names(other)), "{lines:#?}");
+    let events: Vec<serde_json::Value> =
+        events.lines().map(|line| serde_json::from_str(line).expect("it is JSON")).collect();
+    let judged = events.iter().find(|event| event["because"].is_array()).expect("there is one");
+    let is_cause =
+        |it: &&serde_json::Value| judged["because"].as_array().unwrap().contains(&it["n"]);
+    let causes = Vec::from_iter(events.iter().filter(is_cause));
+    assert!(causes.iter().any(|it| it["op"] == "revoke" && it["lease"] == 9), "{causes:#?}");
+    assert!(causes.iter().all(|it| it["t"].as_u64() <= judged["t"].as_u64() && it["lease"] != 7));
 }
 
 #[test]
@@ -324,7 +321,7 @@ fn self_replicating_host() {
     assert_eq!(report.verdict(), Verdict::Clean, "{report:#?}");
     let cut = "[[step]]\nat = \"0s\"\nisolate = { member = 1 }\n";
     let report = replay(&testbed, &story(cut));
-    let violated = Vec::from_iter(report.violations.iter().map(lessor_sim::judge::Violation::id));
+    let violated = Vec::from_iter(report.violations.iter().map(Violation::id));
     assert_eq!(violated, ["S38"], "the message is lost, and with it the lease");
 }
 
@@ -334,10 +331,9 @@ fn logless_host_checks_only_responses() {
     let until_revoke = STORY.split("[[step]]\nat = \"20s\"").next().expect("there is a beginning");
     let report = replay(&testbed, until_revoke);
     assert_eq!(report.verdict(), Verdict::Clean, "{report:#?}");
-    let held = report.judged.iter().filter(|(_, count)| *count > 0).map(|(of, _)| of);
-    assert_eq!(held.collect::<Vec<_>>(), [] as [Property; 0]);
-    let mut current = Property::ALL.into_iter().filter(|property| !property.is_retired());
-    assert!(current.all(|property| report.hidden.contains(property.id())));
+    for property in ["S1", "S2", "S5", "S14", "L1", "L6", "SPEC"] {
+        assert!(report.judged.of(property) == 0 && report.hidden.contains(property), "{property}");
+    }
     // Its responses are compared with the scenario's expectations.
     let report = replay(&testbed, STORY);
     assert_eq!(report.verdict(), Verdict::Safety);

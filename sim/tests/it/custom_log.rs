@@ -12,7 +12,7 @@ use lessor_sim::host::{
     HostError, LogSeat, Mount, Network, SimRuntime, StorageBackend as _, Testbed,
 };
 use lessor_sim::record::report::{Report, Verdict};
-use lessor_sim::scenario::Scenario;
+use lessor_sim::scenario::Script;
 use serde::{Deserialize, Serialize};
 
 /// A bug to inject into the log.
@@ -241,8 +241,8 @@ fn testbed(bug: Bug) -> Testbed {
     Testbed::new().log("one-leader", move |seat| OneLeader::open(seat, bug))
 }
 
-fn properties(report: &Report) -> Vec<&'static str> {
-    report.violations.iter().map(|violation| violation.property.id()).collect()
+fn properties(report: &Report) -> Vec<&str> {
+    report.violations.iter().map(lessor_sim::judge::Violation::id).collect()
 }
 
 /// Three members, one of which always lags, and a leader that loses power and restarts.
@@ -300,17 +300,16 @@ leases = 0
 #[test]
 fn custom_log_runs_all_checkers() {
     let testbed = testbed(Bug::Nothing);
-    let scenario = Scenario::parse("story.toml", STORY).expect("it is one");
+    let scenario = Script::from_toml("story.toml", STORY).expect("it is one");
     let report = testbed.replay(&scenario);
     assert_eq!(report.verdict(), Verdict::Clean, "{report:#?}");
     assert!(report.acknowledged > 500, "{}", report.acknowledged);
     for property in ["S1", "S3", "S4", "S5", "S7", "S9", "S14", "L1", "L2"] {
-        let judged = report.judged.iter().find(|(of, _)| of.id() == property);
-        assert!(judged.is_some_and(|(_, count)| count > 0), "{property} was not checked");
+        assert!(report.judged.of(property) > 0, "{property} was not checked");
     }
     assert_eq!(testbed.replay(&scenario).trace.hash(), report.trace.hash(), "it replays");
     let text = scenario.to_toml();
-    assert_eq!(Scenario::parse("story.toml", &text).expect("it is one"), scenario);
+    assert_eq!(Script::from_toml("story.toml", &text).expect("it is one"), scenario);
 }
 
 #[test]
@@ -326,7 +325,7 @@ fn single_member_seeds_pass() {
 
 #[test]
 fn canary_log_contract_violation() {
-    let scenario = Scenario::parse("story.toml", STORY).expect("it is one");
+    let scenario = Script::from_toml("story.toml", STORY).expect("it is one");
     let found = [(Bug::NoSync, "S5"), (Bug::AllLead, "S5"), (Bug::Gap, "S5")];
     for (bug, property) in found {
         let report = testbed(bug).replay(&scenario);
@@ -338,7 +337,7 @@ fn canary_log_contract_violation() {
 fn canary_endless_elections() {
     let text =
         "schema = 2\nmembers = 3\nduration = '70s'\nlog.name = 'one-leader'\nending.at = '5s'";
-    let scenario = Scenario::parse("x.toml", text).expect("it is valid");
+    let scenario = Script::from_toml("x.toml", text).expect("it is valid");
     assert!(testbed(Bug::Nothing).replay(&scenario).is_liveness_checked());
     let report = testbed(Bug::Reelects).replay(&scenario);
     assert_eq!((report.verdict(), properties(&report)), (Verdict::Liveness, vec!["L7"]));
@@ -349,7 +348,7 @@ fn canary_audit_names_pending_work() {
     // Only member 1 can lead, and it is partitioned permanently.
     let text = "schema = 2\nmembers = 3\nduration = '6s'\nlog.name = 'one-leader'\n\
                 ending = { at = '5s', core = [2, 3] }";
-    let scenario = Scenario::parse("x.toml", text).expect("it is valid");
+    let scenario = Script::from_toml("x.toml", text).expect("it is valid");
     let report = testbed(Bug::Nothing).replay(&scenario);
     assert_eq!(properties(&report), ["L7"]);
     let message = report.violations[0].message();
@@ -360,7 +359,7 @@ fn canary_audit_names_pending_work() {
 fn modelled_log_steps_rejected() {
     let with = |more: &str| {
         let text = format!("{STORY}\n{more}");
-        Scenario::parse("story.toml", &text).expect_err("it is refused").to_string()
+        Script::from_toml("story.toml", &text).expect_err("it is refused").to_string()
     };
     for (step, what) in [
         ("elect = { member = 2 }", "elect"),
@@ -375,9 +374,10 @@ fn modelled_log_steps_rejected() {
         assert!(message.ends_with(&wanted), "{message}");
     }
     let text = STORY.replace("[network]", "commit_delay = \"2ms\"\n[network]");
-    let message = Scenario::parse("story.toml", &text).expect_err("it is refused").to_string();
+    let message = Script::from_toml("story.toml", &text).expect_err("it is refused").to_string();
     assert!(message.contains("`commit_delay` is for the modelled log"), "{message}");
-    let message = Testbed::new().check(&Scenario::parse("story.toml", STORY).expect("it is one"));
+    let message =
+        Testbed::new().validate(&Script::from_toml("story.toml", STORY).expect("it is one"));
     let message = message.expect_err("this testbed does not have it").to_string();
     assert_eq!(
         message,

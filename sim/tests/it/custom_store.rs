@@ -5,8 +5,7 @@ use std::sync::Arc;
 use lessor::backend::{Backend, BackendError, MemoryBackend, Stored};
 use lessor::{StateAt, Transaction};
 use lessor_sim::host::Testbed;
-use lessor_sim::judge::Property;
-use lessor_sim::scenario::Scenario;
+use lessor_sim::scenario::Script;
 
 /// Accepts every commit, but loads no leases. The `Arc`'s count shows whether the store has been dropped.
 #[derive(Default)]
@@ -33,11 +32,11 @@ fn canary_wrong_read_before_restart() {
     let testbed = Testbed::new().backend("forgetful", |_| Ok(Forgetful::default()));
     let scenario = "schema = 1\nstore = \"forgetful\"\nduration = \"9s\"\n\
                     [[step]]\nat = \"1s\"\ngrant = { lease = 7, ttl = \"60s\" }\n";
-    let scenario = Scenario::parse("forgetful.toml", scenario).expect("it is well-formed");
+    let scenario = Script::from_toml("forgetful.toml", scenario).expect("it is well-formed");
     let report = testbed.replay(&scenario);
     let [violation] = &report.violations[..] else { panic!("{:?}", report.violations) };
-    assert_eq!(violation.property, Property::S4);
-    assert!(violation.what.contains("read back"), "{violation}");
+    assert_eq!(violation.id(), "S4");
+    assert!(violation.message().contains("read back"), "{violation}");
 }
 
 /// With a leak, a campaign of thousands of seeds would run out of memory.
@@ -49,7 +48,7 @@ fn run_leaks_nothing() {
     let testbed = Testbed::new().backend("counted", store);
     let scenario = "schema = 1\nstore = \"counted\"\nmembers = 3\nduration = \"9s\"\n\
                     [[step]]\nat = \"1s\"\nlookup = { lease = 7 }\n";
-    let scenario = Scenario::parse("counted.toml", scenario).expect("it is well-formed");
+    let scenario = Script::from_toml("counted.toml", scenario).expect("it is well-formed");
     assert!(testbed.replay(&scenario).violations.is_empty());
     drop(testbed);
     assert_eq!(Arc::strong_count(&count), 1);
@@ -63,7 +62,7 @@ fn canary_unfenced_store_fails_a_campaign() {
     let late = Vec::from_iter(scenarios.filter(|text| text.contains("late-commit")).take(10));
     assert_eq!(late.len(), 10);
     let fails = |text: &str| {
-        let scenario = Scenario::parse("late.toml", text).expect("it is well-formed");
+        let scenario = Script::from_toml("late.toml", text).expect("it is well-formed");
         !testbed.replay(&scenario).violations.is_empty()
     };
     assert!(!late.iter().any(|text| fails(text)));

@@ -8,7 +8,7 @@ use lessor::MemberId;
 use lessor::driver::Driver;
 use lessor_sim::host::{Host, HostError, Seat, StorageBackend as _, Testbed, member_name};
 use lessor_sim::record::report::Verdict;
-use lessor_sim::scenario::Scenario;
+use lessor_sim::scenario::Script;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::sleep;
@@ -65,7 +65,7 @@ fn host_has_tasks_sockets_and_files() {
         [[step]]\nat = '8s'\ncrash = { member = 1, unsynced = 'drop' }\n\
         [[step]]\nat = '9s'\nrestart = { member = 1 }\n";
     let host = Counter::default();
-    let scenario = Scenario::parse("lives.toml", text).unwrap();
+    let scenario = Script::from_toml("lives.toml", text).unwrap();
     let testbed = Testbed::new().on_tokio().host("own", host.clone());
     let report = testbed.replay(&scenario);
     assert_eq!(report.verdict(), Verdict::Clean, "{report:#?}");

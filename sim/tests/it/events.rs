@@ -5,15 +5,14 @@ use std::time::Duration;
 
 use lessor::driver::{Driver, Observer};
 use lessor::{Instant, LeaseId, Member, MemberInput, Output, Request};
-use lessor_sim::host::{Host, HostError, Options, Seat, Tap, Testbed};
-use lessor_sim::judge::Property;
-use lessor_sim::record::events::{Detail, SCHEMA};
+use lessor_sim::host::{Detail, Host, HostError, Options, Seat, Tap, Testbed};
+use lessor_sim::judge::Violation;
 use lessor_sim::record::report::Report;
-use lessor_sim::scenario::Scenario;
+use lessor_sim::scenario::Script;
 use serde_json::Value;
 
 /// The lines of a full event log, after checking that logging does not change the trace hash.
-fn events(scenario: &Scenario) -> Vec<Value> {
+fn events(scenario: &Script) -> Vec<Value> {
     let testbed = Testbed::new();
     let plain = testbed.replay(scenario);
     let detail = Detail { all: true, ..Detail::default() };
@@ -27,7 +26,7 @@ fn events(scenario: &Scenario) -> Vec<Value> {
 /// Validates an event log.
 fn validate(lines: &[Value]) -> Option<String> {
     let [header, events @ ..] = lines else { return Some("there is no header".to_owned()) };
-    if header["schema"] != SCHEMA || header["n"] != 0 {
+    if header["schema"] != "lessor-sim/events@1" || header["n"] != 0 {
         return Some(format!("the header is {header}"));
     }
     let mut kinds = BTreeMap::new();
@@ -147,8 +146,8 @@ fn events_are_causally_ordered() {
     let mut read = 0;
     let mut mistakes = Vec::new();
     for seed in test_support::seeds::or(0..40) {
-        let scenario = lessor_sim::generate::generate(seed);
-        if scenario.herds.iter().any(|herd| herd.leases > 200) {
+        let scenario = Testbed::new().scenario(seed);
+        if has_large_herd(&scenario) {
             continue;
         }
         read += 1;
@@ -160,10 +159,16 @@ fn events_are_causally_ordered() {
     assert!(mistakes.is_empty(), "{}", mistakes.join("\n"));
 }
 
+fn has_large_herd(scenario: &Script) -> bool {
+    let text = scenario.to_toml();
+    let mut sizes = text.lines().filter_map(|line| line.strip_prefix("leases = ")?.parse().ok());
+    sizes.any(|leases: u32| leases > 200)
+}
+
 #[test]
 fn message_cause_matches_sender() {
     let scenario = include_str!("../../../scenarios/stale-primary.toml");
-    let scenario = Scenario::parse("stale-primary.toml", scenario).expect("it is well-formed");
+    let scenario = Script::from_toml("stale-primary.toml", scenario).expect("it is well-formed");
     let lines = events(&scenario);
     let mut causes = BTreeMap::new();
     for sent in lines.iter().filter(|line| line["k"] == "send") {
@@ -194,7 +199,7 @@ fn all_event_fields_are_documented() {
     let common = ["n", "t", "k", "m", "c", "line", "w"];
     let mut kinds = BTreeSet::new();
     for seed in [3, 5, 17, 21, 36] {
-        for event in &events(&lessor_sim::generate::generate(seed))[1..] {
+        for event in &events(&Testbed::new().scenario(seed))[1..] {
             let kind = event["k"].as_str().expect("it has one");
             let fields = event.as_object();
             let mut rows = documented.get(kind).cloned().unwrap_or_default();
@@ -214,7 +219,7 @@ fn all_event_fields_are_documented() {
 #[test]
 fn canary_misordered_events() {
     let scenario = include_str!("../../../scenarios/stale-primary.toml");
-    let scenario = Scenario::parse("stale-primary.toml", scenario).expect("it is well-formed");
+    let scenario = Script::from_toml("stale-primary.toml", scenario).expect("it is well-formed");
     let lines = events(&scenario);
     assert_eq!(validate(&lines), None);
     let find = |kind: &str| lines.iter().position(|line| line["k"] == kind).expect("there is one");
@@ -291,7 +296,7 @@ fn with_lies_until(duration: &str, until: Option<Duration>) -> Report {
         [[step]]\nat = \"1s\"\ngrant = {{ lease = 7, ttl = \"9s\" }}\n\
         [[step]]\nat = \"5s\"\nrenew = {{ lease = 7 }}\n"
     );
-    let scenario = Scenario::parse("lies.toml", &scenario).expect("it is well-formed");
+    let scenario = Script::from_toml("lies.toml", &scenario).expect("it is well-formed");
     let options = Options { events: Some(Detail::default()), until, ..Options::default() };
     Testbed::new().host("liar", Liar).replay_with(&scenario, &options)
 }
@@ -301,8 +306,8 @@ fn with_lies_until(duration: &str, until: Option<Duration>) -> Report {
 fn deviation_is_reported_in_place() {
     let report = with_lies("8s");
     let [violation] = &report.violations[..] else { panic!("{:?}", report.violations) };
-    assert_eq!((violation.property, violation.at.as_secs()), (Property::SPEC, 5), "{violation}");
-    assert_eq!(violation.lease.map(LeaseId::get), Some(7), "{violation}");
+    assert_eq!((violation.id(), violation.at.as_secs()), ("SPEC", 5), "{violation}");
+    assert_eq!(violation.lease().map(LeaseId::get), Some(7), "{violation}");
     assert_eq!(report.findings().count(), 1);
     let events = report.events.expect("events were requested");
     let events = events.lines().map(|line| serde_json::from_str(line).expect("it is JSON"));
@@ -319,11 +324,8 @@ fn deviation_is_reported_in_place() {
 #[test]
 fn stopped_run_reports_deviation() {
     let stopped = |secs| with_lies_until("30s", Some(Duration::from_secs(secs)));
-    let properties = |report: &Report| -> Vec<_> {
-        report.violations.iter().map(|violation| violation.property).collect()
-    };
-    assert_eq!(properties(&stopped(4)), []);
-    assert_eq!(properties(&stopped(8)), [Property::SPEC]);
+    assert_eq!(stopped(4).violations, []);
+    assert_eq!(Vec::from_iter(stopped(8).violations.iter().map(Violation::id)), ["SPEC"]);
 }
 
 #[test]
@@ -332,7 +334,7 @@ fn violation_includes_earlier_deviation() {
     let text = "schema = 2\nhost = 'liar'\nduration = '300s'\n\
                 [[step]]\nat = '1s'\ngrant = { lease = 7, ttl = '200s' }\n\
                 [[step]]\nat = '150s'\nrenew = { lease = 7 }";
-    let scenario = Scenario::parse("lies.toml", text).expect("it is well-formed");
+    let scenario = Script::from_toml("lies.toml", text).expect("it is well-formed");
     let findings: Vec<_> = Testbed::new().host("liar", Liar).replay(&scenario).findings().collect();
     let [late, deviation] = &findings[..] else { panic!("{findings:?}") };
     assert!(late.contains("; violates timely revoke (L1) at 300."), "{late}");

@@ -10,7 +10,7 @@ use lessor::{
 };
 use lessor_sim::host::{Guarantees, Host, HostError, Seat, Testbed};
 use lessor_sim::record::report::{Report, Verdict};
-use lessor_sim::scenario::Scenario;
+use lessor_sim::scenario::Script;
 
 /// A core in memory that is always primary, and expires leases when a request arrives.
 #[derive(Clone, Copy, Default)]
@@ -87,14 +87,14 @@ fn serve(
     Ok(response)
 }
 
-fn scenario(members: u8, steps: &[&str]) -> Scenario {
+fn scenario(members: u8, steps: &[&str]) -> Script {
     let steps = (1..).zip(steps).map(|(at, what)| format!("[[step]]\nat = '{at}s'\n{what}\n"));
     let text = format!(
         "schema = 2\nhost = 'own'\nmay_miss = true\nmembers = {members}\nduration = '6s'\n\
          ending.at = '5s'\n{}",
         steps.collect::<String>()
     );
-    Scenario::parse("x.toml", &text).expect("it is valid")
+    Script::from_toml("x.toml", &text).expect("it is valid")
 }
 
 fn replay(host: InMemory, members: u8, steps: &[&str]) -> Report {
@@ -116,7 +116,7 @@ const CRASH: &str = "crash = { member = 1 }";
 fn audit_reads_back_lost_lease() {
     let report = replay(InMemory::default(), 1, &[GRANT, CRASH]);
     assert_eq!(violated(&report), ["S38"]);
-    assert_eq!(report.violations[0].lease, LeaseId::new(7));
+    assert_eq!(report.violations[0].lease(), LeaseId::new(7));
 }
 
 #[test]

@@ -92,13 +92,12 @@ fn merge_commands_name_campaign_log() {
 }
 
 #[test]
-fn replay_log_accepts_level_or_log() {
+fn tracing_takes_a_level_and_log_a_log() {
     let installed = Installed::new();
     let grant = "schema = 1\nduration = \"2s\"\n[[step]]\nat = \"1s\"\ngrant = { ttl = \"9s\" }\n";
     fs::write(installed.0.path().join("grant.toml"), grant).unwrap();
-    let logged = installed.sim("replay grant.toml --log debug", 0);
+    let logged = installed.sim("replay grant.toml --tracing debug", 0);
     assert!(logged.contains("DEBUG"), "{logged}");
-    assert_eq!(logged, installed.sim("replay grant.toml --tracing debug", 0));
     assert!(installed.sim("replay 3 --log raft --scenario", 0).contains("name = \"raft\""));
-    installed.sim("fuzz --log debug", 2);
+    installed.sim("replay grant.toml --log debug", 2);
 }

@@ -54,37 +54,6 @@ fn canary_layering_violation() {
     }
 }
 
-/// The files outside `compat` that may name a released type, because they export it or have it in a released signature.
-const EDGE: [&str; 6] = [
-    "campaign/seeds.rs",
-    "fault/injector.rs",
-    "fault/registry.rs",
-    "judge/mod.rs",
-    "record/report.rs",
-    "scenario/mod.rs",
-];
-
-#[test]
-fn released_types_stay_at_the_edge() {
-    let found = sources(&source());
-    let layered =
-        found.iter().filter(|(path, _)| layer_of(path).is_some() && !path.ends_with("tests.rs"));
-    let mut naming =
-        Vec::from_iter(layered.filter(|(_, code)| names_released_type(code)).map(|(path, _)| path));
-    naming.sort();
-    assert_eq!(naming, EDGE, "use `Script` and `Finding`, and convert in `compat`");
-}
-
-/// Whether a path from the crate's root or from `super` names `Scenario` or `Violation`, outside tests and comments.
-fn names_released_type(code: &str) -> bool {
-    let code = code.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
-    let code = String::from_iter(code.lines().filter(|line| !line.trim_start().starts_with("//")));
-    let paths = code.split("crate::").skip(1).chain(code.split("super::").skip(1));
-    let statements = paths.filter_map(|rest| rest.split([';', '(']).next());
-    let mut words = statements.flat_map(|it| it.split(|c: char| !c.is_alphanumeric()));
-    words.any(|word| ["Scenario", "Violation"].contains(&word))
-}
-
 /// The layering violations in a file.
 fn violations(layers: &[String], path: &str, code: &str) -> Vec<String> {
     let Some(layer) = layer_of(path) else { return Vec::new() };
@@ -107,9 +76,9 @@ fn depth(path: &str) -> usize {
     path.split('/').count() - usize::from(path.ends_with("/mod.rs"))
 }
 
-/// The first directory of a path below `src`; `None` for a file outside the layers, as those of `compat` are.
+/// The first directory of a path below `src`; `None` for a file outside the layers, as those of `tests` are.
 fn layer_of(path: &str) -> Option<&str> {
-    path.split_once('/').map(|(layer, _)| layer).filter(|layer| *layer != "compat")
+    path.split_once('/').map(|(layer, _)| layer).filter(|layer| *layer != "tests")
 }
 
 /// The layers from the top, as the table of `lib.rs` lists them.

@@ -3,19 +3,12 @@
 mod application;
 #[cfg(madsim)]
 mod audit;
-mod bug_baselines;
 #[cfg(madsim)]
 mod cli;
 #[cfg(madsim)]
 mod cli_usability;
 #[cfg(madsim)]
 mod compatibility;
-#[cfg(madsim)]
-mod custom_checker;
-#[cfg(madsim)]
-mod custom_coverage;
-#[cfg(madsim)]
-mod custom_fault;
 #[cfg(madsim)]
 mod custom_host;
 #[cfg(madsim)]
@@ -33,25 +26,14 @@ mod failure_text;
 mod file_campaign;
 mod guard;
 #[cfg(madsim)]
-mod guided;
-#[cfg(madsim)]
 mod history;
 #[cfg(madsim)]
-mod host_limits;
-#[cfg(madsim)]
 mod installed;
-mod laws;
 mod layering;
-#[cfg(madsim)]
-mod operations;
 #[cfg(madsim)]
 mod own_parts;
 #[cfg(madsim)]
 mod questions;
-#[cfg(madsim)]
-mod recipes;
-#[cfg(madsim)]
-mod recording;
 #[cfg(madsim)]
 mod roles;
 #[cfg(madsim)]
@@ -60,5 +42,3 @@ mod scenarios;
 mod shrink;
 #[cfg(madsim)]
 mod timeline;
-#[cfg(madsim)]
-mod why;

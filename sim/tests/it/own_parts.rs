@@ -15,7 +15,7 @@ use lessor_sim::env::journal::JournalBackend;
 use lessor_sim::host::{Guarantees, Host, HostError, Seat, Tap, Testbed};
 use lessor_sim::judge::{Checker, PropertyDef};
 use lessor_sim::record::report::{Report, Verdict};
-use lessor_sim::scenario::Scenario;
+use lessor_sim::scenario::Script;
 
 #[derive(Clone, Copy, Debug)]
 struct Parts {
@@ -275,7 +275,7 @@ const TAP_OR_NOT: &[Tapping] = &[Tapping::None, Tapping::Full];
 const TAPPED: &[Tapping] = &[Tapping::Full, Tapping::WithoutOpened];
 
 /// Member 1 of three leads and grants lease 7, and then these steps follow at their seconds.
-fn scenario(steps: &[(u32, &str)]) -> Scenario {
+fn scenario(steps: &[(u32, &str)]) -> Script {
     let start = [
         (3, "promote = { member = 1 }"),
         (5, "grant = { lease = 7, ttl = '60s', member = 1, answer = 'ok' }"),
@@ -283,7 +283,8 @@ fn scenario(steps: &[(u32, &str)]) -> Scenario {
     let steps =
         start.iter().chain(steps).map(|(at, step)| format!("[[step]]\nat = '{at}s'\n{step}\n"));
     let head = "schema = 2\nmembers = 3\nduration = '16s'\nhost = 'own'\nstore = 'journal'\n";
-    Scenario::parse("x.toml", &format!("{head}{}", String::from_iter(steps))).expect("it is valid")
+    Script::from_toml("x.toml", &format!("{head}{}", String::from_iter(steps)))
+        .expect("it is valid")
 }
 
 const RESTART: [(u32, &str); 2] = [(6, "crash = { member = 2 }"), (7, "restart = { member = 2 }")];
@@ -367,7 +368,7 @@ fn expectation_on_a_store_needs_the_tap() {
     for (tap, verdict) in [(Tapping::None, Verdict::Vacuous), (Tapping::Full, Verdict::Safety)] {
         let parts = Parts { store: Store::Own, replication: Replication::Seat, tap, bug: None };
         assert_eq!(
-            parts.testbed().replay(&Scenario::parse("x", &text).unwrap()).verdict(),
+            parts.testbed().replay(&Script::from_toml("x", &text).unwrap()).verdict(),
             verdict
         );
     }
@@ -425,9 +426,9 @@ fn first_input_may_change_the_state() {
         let parts =
             Parts { store, replication: Replication::Seat, tap: Tapping::WithoutOpened, bug };
         // The first input after the restart has entries, or a snapshot if the log compacts.
-        for compact_every in [None, Some(1)] {
-            let mut scenario = scenario(&steps);
-            scenario.upkeep.compact_every = compact_every;
+        for log in ["[log]", "[log]\ncompact_every = 1"] {
+            let text = scenario(&steps).to_toml().replace("[log]", log);
+            let scenario = Script::from_toml("x", &text).unwrap();
             let report = parts.testbed().replay(&scenario);
             assert_eq!(report.verdict(), Verdict::Clean, "{parts:?}: {:?}", report.violations);
             let last = report.trace.lines().iter().rfind(|line| line.kind == "boot").unwrap();

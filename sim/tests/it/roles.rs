@@ -6,7 +6,7 @@ use std::time::Duration;
 use lessor_sim::host::Testbed;
 use lessor_sim::record::report::{Report, Verdict};
 use lessor_sim::record::trace::Line;
-use lessor_sim::scenario::{Scenario, Script};
+use lessor_sim::scenario::Script;
 
 pub(crate) const LOGS: [&str; 2] = ["modelled", "raft"];
 
@@ -20,7 +20,7 @@ fn text(log: &str, body: &str) -> String {
 
 pub(crate) fn replay(text: &str, seed: u64) -> Report {
     let script = Script::from_toml("x.toml", text).unwrap_or_else(|error| panic!("{error}"));
-    Testbed::new().replay_script(&script.with_seed(seed))
+    Testbed::new().replay(&script.with_seed(seed))
 }
 
 pub(crate) fn clean(text: &str, seed: u64) -> Report {
@@ -239,9 +239,11 @@ fn clients_pass_a_stale_leader_and_its_follower() {
 fn herds_get_free_names_and_ids() {
     let text = "schema = 6\nduration = '9s'\nstep = [{ at = '1s', grant = { lease = 1001, ttl = '9s' } }]\n\
         herd = [{ leases = 1500, ttl = '9s' }, { leases = 1, ttl = '9s' }, { leases = 1, ttl = '9s', first_lease = 4000 }]";
-    let herds = Scenario::parse("x", text).unwrap().herds;
-    let found =
-        Vec::from_iter(herds.iter().map(|herd| (herd.name.as_str(), herd.first_lease.get())));
+    let written: toml::Table = Script::from_toml("x", text).unwrap().to_toml().parse().unwrap();
+    let herds = written["herd"].as_array().unwrap().iter();
+    let found = Vec::from_iter(
+        herds.map(|it| (it["name"].as_str().unwrap(), it["first_lease"].as_integer().unwrap())),
+    );
     assert_eq!(found, [("herd-1", 2_000), ("herd-2", 5_000), ("herd-3", 4_000)]);
 }
 
@@ -302,7 +304,7 @@ fn mistakes_are_refused() {
 #[test]
 fn released_type_refuses_what_it_would_lose() {
     let parse =
-        |body: &str| Scenario::parse("x", &format!("schema = 6\nduration = '1m30s'\n{body}"));
+        |body: &str| Script::from_toml("x", &format!("schema = 6\nduration = '1m30s'\n{body}"));
     parse("step = [{ at = '1s', kill = { member = 1 } }]").unwrap();
     for body in [
         "times_from = 'first-primary'",

@@ -8,11 +8,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use lessor::backend::{BackendError, MemoryBackend};
+use lessor_sim::host::Detail;
 use lessor_sim::host::{Options, Testbed};
-use lessor_sim::record::events::Detail;
 use lessor_sim::record::picture::picture;
 use lessor_sim::record::report::Verdict;
-use lessor_sim::scenario::Scenario;
+use lessor_sim::scenario::Script;
 
 use crate::cli_usability::{file, sim};
 use crate::events::with_lies;
@@ -20,7 +20,7 @@ use crate::evidence::demoted;
 
 /// The events of a scenario, and whether it failed.
 fn events(testbed: &Testbed, text: &str) -> (String, bool) {
-    let scenario = Scenario::parse("tale.toml", text).expect("it is well-formed");
+    let scenario = Script::from_toml("tale.toml", text).expect("it is well-formed");
     let report = testbed.replay(&scenario);
     (testbed.events(&scenario, &report), report.verdict() != Verdict::Clean)
 }
@@ -150,7 +150,7 @@ fn long_run_bytes_per_event() {
     let text = "schema = 1\nmembers = 3\nduration = \"60s\"\n\
                 [[herd]]\nname = \"many\"\nfirst_lease = 1000\nleases = 150\nttl = \"5s\"\n\
                 start = \"1s\"\nover = \"5s\"\nrenew_every = \"1s\"\n";
-    let scenario = Scenario::parse("herd.toml", text).expect("it is well-formed");
+    let scenario = Script::from_toml("herd.toml", text).expect("it is well-formed");
     let detail = Detail { all: true, ..Detail::default() };
     let options = Options { events: Some(detail), ..Options::default() };
     let report = Testbed::new().replay_with(&scenario, &options);

@@ -1,13 +1,13 @@
 //! The code of `lessor-server`, so that `lessor-etcd-sim` can run it too. It has no stable API.
 //!
-//! An application's simulation needs only the gRPC service. So `--cfg lessor_sim_no_cli` leaves out the module `program`,
-//! and with it the dependencies for flags, TLS, JSON and metrics. No other module may import it.
-#![cfg_attr(lessor_sim_no_cli, allow(dead_code, reason = "the program uses the rest"))]
+//! An application's simulation needs only the gRPC service. So the module `program` is behind the feature `cli`, and no
+//! other module may import it.
+#![cfg_attr(not(feature = "cli"), allow(dead_code, reason = "the program uses the rest"))]
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use self::failure::Failure;
-#[cfg(not(lessor_sim_no_cli))]
+#[cfg(feature = "cli")]
 #[doc(hidden)]
 pub use self::program::main;
 
@@ -29,7 +29,7 @@ mod limits;
 mod machine;
 mod monitor;
 mod native;
-#[cfg(not(lessor_sim_no_cli))]
+#[cfg(feature = "cli")]
 mod program;
 mod remedy;
 mod renew_deadlines;

@@ -1,6 +1,6 @@
 //! Every public future can be passed to `tokio::spawn`. The compiler checks it; nothing here runs.
 //!
-//! `cargo-semver-checks` does not see a future that stops being `Send`, so add a line for each new `async fn`.
+//! A future can stop being `Send` without any change to its signature, so add a line for each new `async fn`.
 #![expect(dead_code, reason = "compiling is the test")]
 
 use lessor::MemberId;

@@ -17,7 +17,7 @@ use serde::Serialize;
 
 /// One step of the model. Leases and members are counted from 0.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum GroupStep {
+pub(crate) enum GroupStep {
     /// A request to a member.
     Ask(u8, SmallRequest),
     /// A second passes, and timers fire when due.
@@ -44,7 +44,7 @@ pub enum GroupStep {
 
 /// A client request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum SmallRequest {
+pub(crate) enum SmallRequest {
     /// Grants this lease.
     Grant(u8),
     /// Renews this lease.

@@ -86,7 +86,7 @@ impl<'a> Goal<'a> {
 
     pub(crate) fn fails(&self, candidate: &Script, cancelled: &Arc<AtomicBool>) -> bool {
         let Self { testbed, fingerprint, original } = self;
-        if testbed.validate_script(candidate).is_err() {
+        if testbed.validate(candidate).is_err() {
             return false;
         }
         let report = replay(testbed, candidate, cancelled);

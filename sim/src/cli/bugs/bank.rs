@@ -86,7 +86,7 @@ fn load_all(
         let own = manifest.test.map_or(Simulation::Campaign, Simulation::Test);
         let simulations = if named.is_empty() { vec![own] } else { named.clone() };
         let load = if simulations == [Simulation::Campaign] { Bug::load } else { Bug::read };
-        let mut bugs = Bug::load_all_with(&patches, load)?;
+        let mut bugs = Bug::load_all(&patches, load)?;
         let all = numbers.by_ref().zip(bugs.clone()).collect();
         bugs.retain(|bug| {
             args.names.is_empty() || args.names.iter().any(|name| is_named(&prefix, bug, name))

@@ -13,7 +13,6 @@ use crate::judge::Situation;
 use crate::record::reach::Cell;
 use crate::record::report::Verdict;
 use crate::scenario::FaultKind;
-use strum::VariantArray as _;
 
 /// Renders the page around the HTML of its `sections`.
 pub(super) fn render(tool: &Tool, verdict: Verdict, tally: &Tally, sections: &str) -> String {
@@ -147,8 +146,8 @@ fn matrix(page: &mut String, tally: &Tally) {
         let _ = write!(page, "<th>{situation}</th>");
     }
     page.push_str("</tr>\n");
-    for kind in FaultKind::VARIANTS {
-        let cells = situations.iter().map(|situation| Cell(*kind, *situation));
+    for kind in FaultKind::primitives() {
+        let cells = situations.iter().map(|situation| Cell(kind, *situation));
         let cells: Vec<_> = cells.collect();
         if cells.iter().all(|cell| cell.why_not().is_some()) {
             continue;

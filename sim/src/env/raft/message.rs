@@ -6,7 +6,6 @@ use lessor::{Entry, LogIndex, MemberId, Term};
 
 /// A message in flight. Its `Display` identifies entries by index and term, which suffices by
 /// Raft's log matching property.
-#[expect(missing_docs, reason = "some fields are self-explanatory")]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Envelope {
     pub from: MemberId,

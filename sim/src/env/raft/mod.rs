@@ -14,7 +14,7 @@ use lessor::{Command, Confirmation, Entry, LogIndex, MemberId, Proposal, Role, S
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::Rng;
 
-pub use self::message::{Append, Envelope, Message};
+pub(crate) use self::message::{Append, Envelope, Message};
 use self::peer::{Follower, Leader, Peer, PeerRole, PendingRead};
 use crate::model::State;
 use crate::scenario::{Delays, Loss};
@@ -29,7 +29,7 @@ mod tests;
 
 /// The replicated log and leadership of a cluster.
 #[derive(Debug)]
-pub struct Raft {
+pub(crate) struct Raft {
     delays: Delays,
     compact_every: Option<u64>,
     /// Whether the entries mean something else than their commands, so that no snapshot can be built from them.
@@ -51,7 +51,6 @@ pub struct Raft {
 }
 
 /// An event of the log itself.
-#[expect(missing_docs, reason = "some fields are self-explanatory")]
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Note {
     /// A member was elected leader.
@@ -88,7 +87,7 @@ pub enum Note {
 
 impl Raft {
     /// Replaces the RNG.
-    pub fn draw_from(&mut self, random: ChaCha8Rng) {
+    pub(crate) fn draw_from(&mut self, random: ChaCha8Rng) {
         self.random = random;
     }
 
@@ -100,7 +99,7 @@ impl Raft {
     /// Creates a cluster of `members` members with IDs from 1, all down. Each compacts its log
     /// every `compact_every` entries.
     #[must_use]
-    pub fn new(
+    pub(crate) fn new(
         members: u8,
         delays: Delays,
         compact_every: Option<u64>,
@@ -126,7 +125,7 @@ impl Raft {
 
     /// Restarts the log after `applied`, as in a restore, and returns the term at that index. All
     /// members must be down and have the state at `applied`. Later terms are reused.
-    pub fn begin_anew(&mut self, applied: LogIndex) -> Term {
+    pub(crate) fn begin_anew(&mut self, applied: LogIndex) -> Term {
         self.committed.truncate(usize::try_from(applied.0).unwrap_or(usize::MAX));
         let term = self.committed.last().map_or(Term(0), |entry| entry.term);
         self.leaders.retain(|known, _| *known <= term);
@@ -140,7 +139,7 @@ impl Raft {
 
     /// Starts a member whose store has the entries up to `applied`. The log may redeliver some of
     /// them. If the log is compacted past `applied`, it delivers a snapshot first.
-    pub fn start(&mut self, now: Duration, member: MemberId, applied: LogIndex) {
+    pub(crate) fn start(&mut self, now: Duration, member: MemberId, applied: LogIndex) {
         let redelivered = self.random.next_u64() % (MAX_REDELIVERED + 1);
         let deliver_after = now + self.delays.apply;
         let peer = self.peer_mut(member);
@@ -167,7 +166,7 @@ impl Raft {
     }
 
     /// Crashes a member. Its term, vote and log persist.
-    pub fn crash(&mut self, now: Duration, member: MemberId) {
+    pub(crate) fn crash(&mut self, now: Duration, member: MemberId) {
         self.step_down(member);
         let peer = self.peer_mut(member);
         peer.up = false;
@@ -179,14 +178,14 @@ impl Raft {
     }
 
     /// Pauses or resumes a member's process. Its messages wait for it in the network.
-    pub fn pause(&mut self, now: Duration, member: MemberId, paused: bool) {
+    pub(crate) fn pause(&mut self, now: Duration, member: MemberId, paused: bool) {
         self.peer_mut(member).paused = paused;
         self.reconnected(now);
         self.advance(now);
     }
 
     /// Makes a member campaign in a new term; with late roles, even the leader.
-    pub fn elect(&mut self, now: Duration, candidate: MemberId) {
+    pub(crate) fn elect(&mut self, now: Duration, candidate: MemberId) {
         if self.peer(candidate).is_running() {
             self.step_down_silently(now, candidate);
         }
@@ -194,7 +193,7 @@ impl Raft {
     }
 
     /// Handles a member's request to campaign, which changes nothing at a leader.
-    pub fn campaign(&mut self, now: Duration, candidate: MemberId) {
+    pub(crate) fn campaign(&mut self, now: Duration, candidate: MemberId) {
         let peer = self.peer_mut(candidate);
         if !peer.is_running() || matches!(peer.role, PeerRole::Leader(_)) {
             let why =
@@ -211,7 +210,7 @@ impl Raft {
     }
 
     /// Makes the newest leader step down.
-    pub fn depose(&mut self, now: Duration) {
+    pub(crate) fn depose(&mut self, now: Duration) {
         if let Some(leader) = self.leader() {
             self.step_down_silently(now, leader);
             self.resign(now, leader);
@@ -219,12 +218,12 @@ impl Raft {
     }
 
     /// Drops the member's next `count` proposals of this kind.
-    pub fn lose(&mut self, member: MemberId, loss: Loss, count: u64) {
+    pub(crate) fn lose(&mut self, member: MemberId, loss: Loss, count: u64) {
         self.peer_mut(member).loss = Some((loss, count));
     }
 
     /// Duplicates the member's next `count` appends and `ReadIndex` responses.
-    pub fn repeat(&mut self, member: MemberId, count: u64) {
+    pub(crate) fn repeat(&mut self, member: MemberId, count: u64) {
         self.peer_mut(member).repeats = count;
     }
 
@@ -243,14 +242,14 @@ impl Raft {
     }
 
     /// Cancels [`lose`](Self::lose) and [`repeat`](Self::repeat).
-    pub fn lose_nothing(&mut self, member: MemberId) {
+    pub(crate) fn lose_nothing(&mut self, member: MemberId) {
         let peer = self.peer_mut(member);
         peer.loss = None;
         peer.repeats = 0;
     }
 
     /// Handles a member's proposal.
-    pub fn propose(&mut self, now: Duration, member: MemberId, proposal: Proposal) {
+    pub(crate) fn propose(&mut self, now: Duration, member: MemberId, proposal: Proposal) {
         let ready = now + self.delays.commit;
         let peer = self.peer_mut(member);
         if !matches!(peer.role, PeerRole::Leader(_)) || proposal.term != peer.term {
@@ -268,7 +267,7 @@ impl Raft {
     }
 
     /// Handles a member's `ReadIndex` request. A partitioned member gets no response.
-    pub fn confirm(&mut self, now: Duration, member: MemberId, confirmation: Confirmation) {
+    pub(crate) fn confirm(&mut self, now: Duration, member: MemberId, confirmation: Confirmation) {
         let ready = now + self.delays.confirm;
         if let Some(leader) = self.peer_mut(member).leader() {
             leader.round += 1;
@@ -282,7 +281,7 @@ impl Raft {
     }
 
     /// Handles a member's request to step down.
-    pub fn resign(&mut self, now: Duration, member: MemberId) {
+    pub(crate) fn resign(&mut self, now: Duration, member: MemberId) {
         if self.step_down(member) {
             self.notify_role(member);
         }
@@ -290,17 +289,17 @@ impl Raft {
     }
 
     /// The next message to send.
-    pub fn poll_message(&mut self) -> Option<Envelope> {
+    pub(crate) fn poll_message(&mut self) -> Option<Envelope> {
         self.messages.pop_front()
     }
 
     /// The next event for a member.
-    pub fn poll_event(&mut self) -> Option<(MemberId, LogEvent)> {
+    pub(crate) fn poll_event(&mut self) -> Option<(MemberId, LogEvent)> {
         self.events.pop_front()
     }
 
     /// Drains the log's events since the last call.
-    pub fn take_notes(&mut self) -> Vec<Note> {
+    pub(crate) fn take_notes(&mut self) -> Vec<Note> {
         std::mem::take(&mut self.notes)
     }
 
@@ -311,14 +310,14 @@ impl Raft {
 
     /// The leader of the newest term that has one.
     #[must_use]
-    pub fn leader(&self) -> Option<MemberId> {
+    pub(crate) fn leader(&self) -> Option<MemberId> {
         let leads = |member: &MemberId| matches!(self.peer(*member).role, PeerRole::Leader(_));
         self.members().filter(leads).max_by_key(|member| self.peer(*member).term)
     }
 
     /// The last committed index.
     #[must_use]
-    pub fn last(&self) -> LogIndex {
+    pub(crate) fn last(&self) -> LogIndex {
         LogIndex(self.committed.len() as u64)
     }
 
@@ -333,19 +332,19 @@ impl Raft {
     }
 
     /// The committed entries after an index.
-    pub fn committed_after(&self, index: LogIndex) -> impl Iterator<Item = &Entry> {
+    pub(crate) fn committed_after(&self, index: LogIndex) -> impl Iterator<Item = &Entry> {
         let index = usize::try_from(index.0).expect("a log fits into memory");
         self.committed.iter().skip(index)
     }
 
     /// The number of injected proposal losses that are still pending.
     #[must_use]
-    pub fn losses_left(&self) -> u64 {
+    pub(crate) fn losses_left(&self) -> u64 {
         self.peers.iter().filter_map(|peer| peer.loss).map(|(_, left)| left).sum()
     }
 
     /// The IDs of all members.
-    pub fn members(&self) -> impl Iterator<Item = MemberId> + use<> {
+    pub(crate) fn members(&self) -> impl Iterator<Item = MemberId> + use<> {
         (1..=self.peers.len() as u64).map(MemberId)
     }
 

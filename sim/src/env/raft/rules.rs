@@ -6,7 +6,7 @@ use crate::scenario::MOST_MEMBERS;
 
 impl Raft {
     /// Handles a message. A peer that is down drops it.
-    pub fn received(&mut self, now: Duration, envelope: Envelope) {
+    pub(crate) fn received(&mut self, now: Duration, envelope: Envelope) {
         let Envelope { from, to, term, message } = envelope;
         if !self.peer(to).up {
             return;
@@ -54,7 +54,7 @@ impl Raft {
     }
 
     /// Runs the timers that are due.
-    pub fn advance(&mut self, now: Duration) {
+    pub(crate) fn advance(&mut self, now: Duration) {
         for member in self.members() {
             if !self.peer(member).is_running() {
                 continue;
@@ -74,7 +74,7 @@ impl Raft {
 
     /// When to call [`advance`](Self::advance).
     #[must_use]
-    pub fn poll_timeout(&self) -> Option<Duration> {
+    pub(crate) fn poll_timeout(&self) -> Option<Duration> {
         let running = self.members().filter(|member| self.peer(*member).is_running());
         running.filter_map(|member| self.next_timeout(member)).min()
     }
@@ -260,7 +260,7 @@ impl Raft {
     }
 
     /// Resets the retransmission backoff when a peer becomes reachable, as heartbeats would.
-    pub fn reconnected(&mut self, now: Duration) {
+    pub(crate) fn reconnected(&mut self, now: Duration) {
         for leader in self.peers.iter_mut().filter_map(Peer::leader) {
             for follower in leader.followers.values_mut() {
                 follower.backoff = INITIAL_BACKOFF;

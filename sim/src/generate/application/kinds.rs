@@ -5,8 +5,8 @@ use strum::VariantArray as _;
 use super::Deployed;
 use super::targeted::member_faults;
 use crate::scenario::client_fault::ClientAction;
-use crate::scenario::operation::{Activity, Disruption, Procedure};
-use crate::scenario::{FaultKind, Instruction};
+use crate::scenario::operation::{Activity, Operation, Procedure};
+use crate::scenario::{Fault, FaultKind, Instruction};
 
 impl Deployed {
     /// Returns the names of all kinds of faults that the application's seeds may have.
@@ -23,14 +23,13 @@ impl Deployed {
 }
 
 pub(crate) fn kind_of(instruction: &Instruction) -> Option<&str> {
-    if let Some(fault) = instruction.fault() {
-        return Some(fault.kind().name());
+    match instruction {
+        Instruction::Fault(Fault::Client(fault)) => Some(fault.action.into()),
+        Instruction::Operation(Operation {
+            what: Activity::Admin(Procedure::Imitate { behaviour }),
+            ..
+        }) => Some(behaviour),
+        Instruction::Fault(_) | Instruction::Operation(_) => Some(instruction.name()),
+        Instruction::Request { .. } | Instruction::Inject(_) => None,
     }
-    Some(match &instruction.operation()?.what {
-        Activity::Fault(Disruption::Client(fault)) => fault.action.into(),
-        Activity::Admin(Procedure::Imitate { behaviour }) => behaviour,
-        activity @ (Activity::Client(_) | Activity::Admin(_) | Activity::Fault(_)) => {
-            activity.name()
-        }
-    })
 }

@@ -11,7 +11,7 @@ use crate::generate::step;
 use crate::generate::swarm::faults::Limits;
 use crate::scenario::behaviour::{Behaviour, Occurrence};
 use crate::scenario::client_fault::{ClientAction, ClientFault};
-use crate::scenario::operation::{Activity, Disruption, Procedure};
+use crate::scenario::operation::{Activity, Procedure};
 use crate::scenario::{Fault, FaultKind, Instruction, Script, ScriptStep, Span};
 
 /// A cluster fault that affects only the clients of a server.
@@ -44,12 +44,12 @@ impl ServerFault {
             Self::LoseAnswers => FaultKind::LoseAnswers.inject(draw, limits, steps),
             Self::LoseRequests => FaultKind::LoseRequests.inject(draw, limits, steps),
             Self::Reset => {
-                steps.push(step(at, Activity::Fault(Disruption::Reset {}).at(member, None)));
+                steps.push(step(at, Instruction::Fault(Fault::Reset { member, span: None })));
             }
             Self::Throttle => {
-                let throttle = Disruption::Throttle { bytes_per_second: rate(4_000) };
                 let span = Some(Span(draw.span_ms(200, 8_000)));
-                steps.push(step(at, Activity::Fault(throttle).at(member, span)));
+                let throttle = Fault::Throttle { member, bytes_per_second: rate(4_000), span };
+                steps.push(step(at, Instruction::Fault(throttle)));
             }
             Self::StalledLeader => stall_leader(draw, member, limits.until, steps),
         }

@@ -11,7 +11,7 @@ use super::{limits, rate};
 use crate::generate::draw::Draw;
 use crate::generate::triggers::{abort_at_reconfiguration, aim_at};
 use crate::generate::{step, to_leader};
-use crate::scenario::operation::{Activity, Disruption, LogEdit, Procedure, Rebuild, Workload};
+use crate::scenario::operation::{Activity, LogEdit, Procedure, Rebuild, Workload};
 use crate::scenario::trigger::Window;
 use crate::scenario::{Fault, Instruction, ScriptStep, Span, Unsynced};
 
@@ -118,7 +118,7 @@ impl<'a> Plan<'a> {
         let (leader, follower) = self.settle();
         if self.draw.chance(50) {
             let member = self.draw.pick(&[leader, follower]);
-            self.disrupt(0, member, EPISODE, Disruption::Descriptors { limit: 100 });
+            self.fault(0, Fault::Descriptors { member, limit: 100, span: Some(Span(EPISODE)) });
         }
         self.admin(0, leader, Procedure::Mistakes {});
         self.admin(1_500, follower, Procedure::Mistakes {});
@@ -143,8 +143,8 @@ impl<'a> Plan<'a> {
             let span = self.draw.span_ms(100, 2_000);
             let (from, to) = self.draw.pick(&[(leader, follower), (follower, leader)]);
             match self.draw.below(6) {
-                0 => self.add(at_ms, Activity::Fault(Disruption::Reset {}).at(member, None)),
-                1 => self.disrupt(3_900, leader, span, Disruption::FullSpool {}),
+                0 => self.fault(at_ms, Fault::Reset { member, span: None }),
+                1 => self.fault(3_900, Fault::FullSpool { member: leader, span: Some(Span(span)) }),
                 2 => self.add(at_ms, to_leader(Request::Demote)),
                 3 => self.fault(at_ms, Fault::Block { from, to, span: Some(Span(span)) }),
                 4 => {
@@ -258,7 +258,10 @@ impl<'a> Plan<'a> {
             Incident::Demotion => self.add(0, to_leader(Request::Demote)),
             Incident::ThrottledDisk => {
                 let bytes_per_second = rate(20_000 << self.draw.below(6));
-                self.disrupt(0, member, EPISODE / 2, Disruption::ThrottleDisk { bytes_per_second });
+                self.fault(
+                    0,
+                    Fault::ThrottleDisk { member, bytes_per_second, span: Some(Span(EPISODE / 2)) },
+                );
                 self.load(0);
             }
         }
@@ -464,7 +467,7 @@ impl<'a> Plan<'a> {
 
     fn throttle(&mut self, member: MemberId) {
         let bytes_per_second = rate((self.max_log_bytes / 8) << self.draw.below(3));
-        self.disrupt(0, member, EPISODE, Disruption::Throttle { bytes_per_second });
+        self.fault(0, Fault::Throttle { member, bytes_per_second, span: Some(Span(EPISODE)) });
     }
 
     fn all(&self) -> impl Iterator<Item = MemberId> + use<> {
@@ -473,10 +476,6 @@ impl<'a> Plan<'a> {
 
     fn fault(&mut self, at_ms: u64, fault: Fault) {
         self.add(at_ms, Instruction::Fault(fault));
-    }
-
-    fn disrupt(&mut self, at_ms: u64, member: MemberId, span: Duration, fault: Disruption) {
-        self.add(at_ms, Activity::Fault(fault).at(member, Some(Span(span))));
     }
 
     fn admin(&mut self, at_ms: u64, member: MemberId, procedure: Procedure) {

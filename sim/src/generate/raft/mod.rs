@@ -12,7 +12,6 @@ use super::step;
 use super::swarm::faults::Limits;
 use super::swarm::{faults, workload};
 use super::triggers::aim_at;
-use crate::scenario::operation::{Activity, Disruption};
 use crate::scenario::trigger::Window;
 use crate::scenario::{
     Crash, CrashWhen, Ending, Fault, Instruction, Need, NetworkSettings, PartName, Script,
@@ -75,15 +74,16 @@ fn swarm(draw: &mut Draw, scenario: &mut Script) {
     scenario.deployment.max_log_bytes = (256 << 10) << draw.below(8);
     scenario.deployment.keep = (20 + draw.below(200)).into();
     for _ in 0..if datagrams { 0 } else { draw.below(6) } {
-        let fault = match draw.below(4) {
-            0 => Disruption::Refuse {},
-            1 => Disruption::Throttle { bytes_per_second: rate(4_000 << draw.below(8)) },
-            _ => Disruption::Reset {},
-        };
+        let kind = draw.below(4);
+        let throttled = (kind == 1).then(|| rate(4_000 << draw.below(8)));
         let member = draw.member(scenario.members);
-        let span = draw.span_ms(200, 8_000);
-        let span = (fault != Disruption::Reset {}).then_some(Span(span));
-        scenario.steps.push(step(draw.moment(until), Activity::Fault(fault).at(member, span)));
+        let span = Some(Span(draw.span_ms(200, 8_000)));
+        let fault = match throttled {
+            Some(bytes_per_second) => Fault::Throttle { member, bytes_per_second, span },
+            None if kind == 0 => Fault::Refuse { member, span },
+            None => Fault::Reset { member, span: None },
+        };
+        scenario.steps.push(step(draw.moment(until), Instruction::Fault(fault)));
     }
 }
 
@@ -115,7 +115,7 @@ fn operate(draw: &mut Draw, scenario: &mut Script) {
         Plan::draw(draw, members, max_log_bytes, datagrams);
     scenario.deployment.defers_commits &= defers_commits;
     scenario.deployment.knobs.extend(lowest.iter().map(|knob| (knob.name.to_owned(), knob.least)));
-    steps.retain(|step| step.action.operation().is_none_or(|it| scenario.offers(it.what.needs())));
+    steps.retain(|step| scenario.offers(step.action.needs()));
 
     scenario.story = format!(
         "Drawn from seed {}. A healthy cluster meets an incident or an operator.",

@@ -6,23 +6,22 @@ use std::num::NonZeroU32;
 use std::time::Duration;
 
 use lessor::{LeaseId, MemberId, Request, Ttl};
-use strum::VariantArray;
 
 use crate::generate::draw::Draw;
 use crate::generate::{step, to_leader};
 use crate::scenario::{
-    Configs, Crash, CrashWhen, Fault, FaultKind, Herd, Instruction, Loss, Script, ScriptHerd,
+    Configs, Crash, CrashWhen, Fault, FaultKind, Herd, Instruction, Loss, Policy, Script,
     ScriptStep, Signed, Span, Then, Unsynced,
 };
 
 impl FaultKind {
     /// The kinds that a swarm enables or disables. The others accompany one of these.
     pub(in crate::generate) fn drawn() -> impl Iterator<Item = Self> {
-        Self::VARIANTS.iter().copied().filter(|kind| kind.share() > 0)
+        Self::primitives().filter(|kind| kind.share() > 0)
     }
 
     /// The percentage of swarms that enable this kind. Faults that disable checks are rarer.
-    #[expect(clippy::wildcard_enum_match_arm, reason = "a released enum cannot grow")]
+    #[expect(clippy::wildcard_enum_match_arm, reason = "few kinds matter here")]
     pub(in crate::generate) fn share(self) -> u32 {
         match self {
             Self::Elect
@@ -70,7 +69,19 @@ impl FaultKind {
             | Self::CopyDisk
             | Self::RefuseDeletion
             | Self::Join
-            | Self::Leave => return,
+            | Self::Leave
+            | Self::Descriptors
+            | Self::EditStore
+            | Self::Flap
+            | Self::FullSpool
+            | Self::LateCommit
+            | Self::LoseLock
+            | Self::Refuse
+            | Self::Reset
+            | Self::Throttle
+            | Self::ThrottleDisk
+            | Self::Client
+            | Self::Trigger => return,
             Self::Crash => {
                 then(Fault::Restart { member });
                 Fault::Crash(crash(draw, member, limits.operations))
@@ -477,7 +488,7 @@ pub(in crate::generate) fn refuse_deletions(
     // Leases that end during the first fault.
     let early = Duration::from_millis(500);
     let ttl = draw.span_ms(500, 4_000);
-    scenario.herds.push(ScriptHerd::from(Herd {
+    scenario.herds.push(Herd {
         name: OWNERS.to_owned(),
         leases: 1 + draw.weighted(&[(3, 0), (2, 5), (3, 40)]),
         first_lease: LeaseId::new(400_000).expect("it is not 0"),
@@ -490,7 +501,9 @@ pub(in crate::generate) fn refuse_deletions(
         patience: None,
         keep_alive: false,
         drift_ppm: None,
-    }));
+        policy: Policy::Plain,
+        has_one_endpoint: false,
+    });
     // Another lease gets a key that is still to be deleted.
     let heir = LeaseId::new(500_000).expect("it is not 0");
     let items = vec!["owners/400000/0".into()];
@@ -510,7 +523,7 @@ pub(in crate::generate) fn refuse_deletions(
 /// Leaves only the leases of [`refuse_deletions`]. Any commit retries a deletion, so other clients hide a lost timer.
 pub(in crate::generate) fn keep_only_owners(scenario: &mut Script) {
     scenario.herds.retain(|herd| herd.name == OWNERS);
-    scenario.steps.retain(|step| matches!(step.action, Instruction::Fault(_)));
+    scenario.steps.retain(|step| step.action.is_primitive_fault());
 }
 
 const OWNERS: &str = "owners";

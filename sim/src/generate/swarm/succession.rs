@@ -8,7 +8,7 @@ use lessor::{Config, LeaseId, MemberId, Request, Ttl};
 
 use crate::generate::draw::Draw;
 use crate::generate::{step, to_leader};
-use crate::scenario::{Ending, Fault, Herd, Instruction, PartName, Script, ScriptHerd, ScriptStep};
+use crate::scenario::{Ending, Fault, Herd, Instruction, PartName, Policy, Script, ScriptStep};
 
 /// Turns a scenario into one of many short terms.
 pub(super) fn rotate_leaders(draw: &mut Draw, scenario: &mut Script) {
@@ -31,7 +31,7 @@ pub(super) fn rotate_leaders(draw: &mut Draw, scenario: &mut Script) {
     let request = Request::Grant { id: Some(lease(7)), ttl: Ttl::from_secs(40) };
     let grant = to_leader(request);
     steps.push(step(Duration::from_millis(500), grant));
-    scenario.herds = vec![ScriptHerd::from(Herd {
+    scenario.herds = vec![Herd {
         name: "herd".to_owned(),
         leases: 2 * u32::try_from(FAULT_PHASE.as_secs()).expect("it is minutes"),
         first_lease: lease(1_000),
@@ -44,7 +44,9 @@ pub(super) fn rotate_leaders(draw: &mut Draw, scenario: &mut Script) {
         patience: None,
         keep_alive: false,
         drift_ppm: None,
-    })];
+        policy: Policy::Plain,
+        has_one_endpoint: false,
+    }];
     let mut at = Duration::from_secs(6);
     let mut leader = MemberId(1);
     while at < FAULT_PHASE {

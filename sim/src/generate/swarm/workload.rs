@@ -10,9 +10,7 @@ use lessor::{
 use super::faults::lag_behind_compaction;
 use crate::generate::draw::Draw;
 use crate::generate::{step, to_leader};
-use crate::scenario::{
-    Configs, Fault, Herd, Instruction, Script, ScriptHerd, ScriptStep, Span, Then,
-};
+use crate::scenario::{Configs, Fault, Herd, Instruction, Policy, Script, ScriptStep, Span, Then};
 
 /// Draws single requests, on so few leases and items that they conflict.
 pub(in crate::generate) fn single_requests(
@@ -252,7 +250,7 @@ pub(in crate::generate) fn in_starvation(draw: &mut Draw, scenario: &mut Script)
 }
 
 /// Gives items long keys with a common prefix.
-#[expect(clippy::wildcard_enum_match_arm, reason = "a released enum cannot grow")]
+#[expect(clippy::wildcard_enum_match_arm, reason = "few kinds matter here")]
 pub(in crate::generate) fn long_keys(draw: &mut Draw, scenario: &mut Script) {
     let is_large = |step: &ScriptStep| matches!(&step.action, Instruction::Request { request: Request::Attach { items, .. }, .. } if items.len() > 4);
     let few = scenario.steps.len() < 100 && !scenario.steps.iter().any(is_large);
@@ -382,7 +380,7 @@ pub(in crate::generate) fn watched(draw: &mut Draw, scenario: &mut Script, until
     let Some(start) = scenario.steps.iter().find(|step| watched(step)).map(|step| step.at) else {
         return;
     };
-    scenario.herds.push(ScriptHerd::from(Herd {
+    scenario.herds.push(Herd {
         name: "watched".to_owned(),
         leases: 30 + draw.below(60),
         first_lease: LeaseId::new(200_000).expect("it is not 0"),
@@ -395,7 +393,9 @@ pub(in crate::generate) fn watched(draw: &mut Draw, scenario: &mut Script, until
         patience: None,
         keep_alive: false,
         drift_ppm: None,
-    }));
+        policy: Policy::Plain,
+        has_one_endpoint: false,
+    });
     if draw.chance(50) {
         let steps = scenario.steps.iter().filter(|step| watched(step)).cloned();
         let mut readers: Vec<ScriptStep> = steps.collect();
@@ -492,7 +492,7 @@ pub(in crate::generate) fn bound_backlog(scenario: &mut Script) {
 
 /// Client groups, with one lease per client. They start in the first half, and some stay to the
 /// end.
-pub(in crate::generate) fn herds(draw: &mut Draw, until: Duration) -> Vec<ScriptHerd> {
+pub(in crate::generate) fn herds(draw: &mut Draw, until: Duration) -> Vec<Herd> {
     let mut herds = Vec::new();
     let count = draw.weighted(&[(4, 0_usize), (4, 1), (2, 2)]);
     for name in ["herd", "flock"].into_iter().take(count) {
@@ -513,7 +513,7 @@ pub(in crate::generate) fn herds(draw: &mut Draw, until: Duration) -> Vec<Script
         let every = ttl.as_duration() * share / 100;
         let renews = draw.chance(75) || leases > 1_000;
         let leave = draw.chance(60).then(|| (start + over + draw.span(1, 60)).min(until));
-        herds.push(ScriptHerd::from(Herd {
+        herds.push(Herd {
             name: name.to_owned(),
             leases,
             first_lease: LeaseId::new(if name == "herd" { 1_000 } else { 100_000 })
@@ -527,7 +527,9 @@ pub(in crate::generate) fn herds(draw: &mut Draw, until: Duration) -> Vec<Script
             patience: None,
             keep_alive: false,
             drift_ppm: None,
-        }));
+            policy: Policy::Plain,
+            has_one_endpoint: false,
+        });
     }
     herds
 }

@@ -18,7 +18,7 @@ use super::net::{ClientNetwork, Origin};
 use super::process::Process;
 use super::server::MemberProcess;
 use crate::host::operator::GROUP;
-use crate::judge::ClusterEvent;
+use crate::judge::Kind;
 use crate::model::text::name_of_request;
 use crate::scenario::client_fault::ClientWindow;
 use crate::world::renewed;
@@ -92,7 +92,7 @@ impl Engine for Observed {
 
 fn observe_call(caller: &Process, request: &Request) {
     caller.shared.update(|world| {
-        world.observe_cluster(None, &ClusterEvent::Called(request));
+        world.check(None, Kind::Called(request));
         world.client_requests(caller.client, request);
     });
 }

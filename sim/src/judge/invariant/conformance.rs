@@ -10,7 +10,7 @@
 
 use strum::VariantArray;
 
-use super::{Fact, FactCheck, Finding, Judgements, Property, Scene};
+use super::{Fact, FactCheck, Finding, Judgements, PropertyDef, Scene};
 use crate::model::{Metric, Metrics};
 
 #[derive(Debug, Default)]
@@ -26,19 +26,19 @@ impl FactCheck for Conformance {
         checks: &mut Judgements,
     ) -> Result<(), Finding> {
         match fact {
-            Fact::Twin { differs: None, .. } => checks.pass(&[Property::S12]),
+            Fact::Twin { differs: None, .. } => checks.pass(&[PropertyDef::S12]),
             Fact::Twin { differs: Some(what), lease } => {
-                Err(Finding::new(Property::S12, what.clone()).about(*lease))
+                Err(Finding::new(PropertyDef::S12, what.clone()).about(*lease))
             }
             Fact::Timer { idle: true } => {
                 let what = "expected an idle timer to advance, but it is due again immediately";
-                Err(Finding::new(Property::S12, what.to_owned()))
+                Err(Finding::new(PropertyDef::S12, what.to_owned()))
             }
-            Fact::Stands { .. } => checks.pass(&[Property::S15]),
-            Fact::Panicked { what } => Err(Finding::new(Property::S15, (*what).to_owned())),
-            Fact::Recorded { differs: None } => checks.pass(&[Property::S21]),
+            Fact::Stands { .. } => checks.pass(&[PropertyDef::S15]),
+            Fact::Panicked { what } => Err(Finding::new(PropertyDef::S15, (*what).to_owned())),
+            Fact::Recorded { differs: None } => checks.pass(&[PropertyDef::S21]),
             Fact::Recorded { differs: Some(what) } => {
-                Err(Finding::new(Property::S21, what.clone()))
+                Err(Finding::new(PropertyDef::S21, what.clone()))
             }
             Fact::Shows { shown, least, most } => check_metrics(shown, least, most, checks),
             Fact::Deviated(deviation) => Err(Finding::from(*deviation)),
@@ -56,7 +56,7 @@ fn check_metrics(
     let is_wrong =
         |metric: &&Metric| !(least[**metric]..=most[**metric]).contains(&shown[**metric]);
     let Some(&metric) = Metric::VARIANTS.iter().find(is_wrong) else {
-        return checks.pass(&[Property::S23]);
+        return checks.pass(&[PropertyDef::S23]);
     };
     let name: &str = metric.into();
     let shown = shown[metric];
@@ -66,7 +66,7 @@ fn check_metrics(
         (_, most) => ("at most ", most),
     };
     let what = format!("expected {name} to be {bound}{right}, got {shown}");
-    Err(Finding::new(Property::S23, what))
+    Err(Finding::new(PropertyDef::S23, what))
 }
 
 #[cfg(test)]
@@ -94,7 +94,7 @@ mod tests {
         let deviation = specification.handled(&member).expect_err("it leads");
         let mut history = History::<Conformance>::default();
         let other = history.check(Fact::Deviated(&deviation));
-        assert_eq!(other.map_err(|broken| broken.property), Err(Property::SPEC));
+        assert_eq!(other.map_err(|broken| broken.property), Err(PropertyDef::SPEC));
     }
 
     #[test]
@@ -103,7 +103,7 @@ mod tests {
         let stands = Fact::Stands { applied: LogIndex(0), digest: Digest::default() };
         assert_eq!(history.check(stands), Ok(Checked::Holds));
         let panicked = history.check(Fact::Panicked { what: "panicked at lessor.rs:1: no" });
-        assert_eq!(panicked.map_err(|broken| broken.property), Err(Property::S15));
+        assert_eq!(panicked.map_err(|broken| broken.property), Err(PropertyDef::S15));
     }
 
     #[test]
@@ -112,7 +112,7 @@ mod tests {
         assert_eq!(history.check(Fact::Twin { differs: None, lease: None }), Ok(Checked::Holds));
         let differs = Some("expected no output, like its twin".to_owned());
         let other = history.check(Fact::Twin { differs, lease: LeaseId::new(7) });
-        assert_eq!(other.map_err(|broken| broken.property), Err(Property::S12));
+        assert_eq!(other.map_err(|broken| broken.property), Err(PropertyDef::S12));
     }
 
     #[test]
@@ -120,7 +120,7 @@ mod tests {
         let mut history = History::<Conformance>::default();
         assert_eq!(history.check(Fact::Recorded { differs: None }), Ok(Checked::Holds));
         let lacks = history.check(Fact::Recorded { differs: Some("it has 8 of 9".to_owned()) });
-        assert_eq!(lacks.map_err(|broken| broken.property), Err(Property::S21));
+        assert_eq!(lacks.map_err(|broken| broken.property), Err(PropertyDef::S21));
     }
 
     #[test]
@@ -138,7 +138,7 @@ mod tests {
         };
         let wrong = |what: &str| {
             let what = format!("expected lessor_lease_revoked_total to be {what}");
-            Err((Property::S23, what))
+            Err((PropertyDef::S23, what))
         };
         assert_eq!(see(2.0), Ok(Checked::Holds));
         assert_eq!(see(1.0), wrong("at least 2, got 1"));
@@ -149,6 +149,9 @@ mod tests {
     fn canary_timer_spins() {
         let mut history = History::<Conformance>::default();
         history.holds(Fact::Timer { idle: false });
-        assert_eq!(history.check(Fact::Timer { idle: true }).unwrap_err().property, Property::S12);
+        assert_eq!(
+            history.check(Fact::Timer { idle: true }).unwrap_err().property,
+            PropertyDef::S12
+        );
     }
 }

@@ -9,8 +9,8 @@ use lessor::{
     Proposal, Request, Response, Term, Transaction, Ttl,
 };
 
-use super::{Fact, FactCheck, Finding, Judgements, Property, Scene};
-use crate::judge::{Broken, Check, Checker};
+use super::{Fact, FactCheck, Finding, Judgements, PropertyDef, Scene};
+use crate::judge::{Check, Checker};
 use crate::model::State;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -96,9 +96,9 @@ impl<I: FactCheck> History<I> {
         }
         let mut checks = Judgements::default();
         let verdict = self.invariant.observe(&scene, &fact, &mut checks);
-        match verdict.map_err(Finding::into_broken) {
-            Err(broken) if !is_disabled(broken.property.id()) => Err(broken),
-            Err(_) | Ok(()) if checks.iter().any(|(_, count)| count > 0) => Ok(Checked::Holds),
+        match verdict.map_err(Broken::of) {
+            Err(broken) if !is_disabled(broken.property.id) => Err(broken),
+            Err(_) | Ok(()) if checks.by_id().any(|(_, count)| count > 0) => Ok(Checked::Holds),
             Err(_) | Ok(()) => Ok(Checked::Skipped),
         }
     }
@@ -108,7 +108,7 @@ impl<I: FactCheck> History<I> {
     }
 
     /// The property violated, if the member handles an input at this time.
-    pub(crate) fn verdict_at(&mut self, millis: u64) -> Option<Property> {
+    pub(crate) fn verdict_at(&mut self, millis: u64) -> Option<PropertyDef> {
         self.at(millis);
         let stands = Fact::Stands { applied: LogIndex(0), digest: Digest::default() };
         self.check(stands).err().map(|broken| broken.property)
@@ -223,3 +223,18 @@ pub(crate) fn fails<C: Checker>(check: &Check) -> bool {
 
 /// The environment variable that names the property to ignore.
 pub(crate) const DISABLED_PROPERTY: &str = "LESSOR_SIM_TEST_DISABLED_PROPERTY";
+
+/// What the tests compare of a finding.
+#[derive(PartialEq, Eq, Debug)]
+pub(crate) struct Broken {
+    pub(crate) property: PropertyDef,
+    pub(crate) what: String,
+    pub(crate) lease: Option<LeaseId>,
+}
+
+impl Broken {
+    fn of(finding: Finding) -> Self {
+        let property = PropertyDef::of_id(&finding.id).expect("it is in the catalogue");
+        Self { property, what: finding.message_with_rule(), lease: finding.lease }
+    }
+}

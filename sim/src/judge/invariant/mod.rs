@@ -16,7 +16,7 @@ use super::Judgements;
 use super::checkers::Registry;
 use super::event::GuardNews;
 use super::fact::{Fact, Scene};
-use super::property::Property;
+use super::property::PropertyDef;
 use crate::model::State;
 use crate::scenario::Script;
 
@@ -47,7 +47,7 @@ pub(crate) use self::driver::exit::{Exit, SPURIOUS_EXIT, unrecoverable};
 pub(crate) use self::history::HISTORY_PROPERTIES;
 pub(crate) use self::replication::agreement::check_barrier;
 
-/// A checker of one or more [`Property`] variants. For a new property, implement [`Checker`](super::Checker).
+/// A checker of one or more properties of the catalogue. For a new property, implement [`Checker`](super::Checker).
 pub(crate) trait FactCheck: Send {
     fn observe(
         &mut self,
@@ -103,7 +103,7 @@ pub(crate) fn registry() -> Registry {
         .with(history::grant::ValidGrant::new)
 }
 
-/// The checkers of [`Property`], in the order in which they run.
+/// The checkers of the catalogue, in the order in which they run.
 pub(crate) fn fact_checks() -> Vec<Box<dyn FactCheck>> {
     vec![
         Box::<expiry::early_expiry::EarlyExpiry>::default(),
@@ -167,7 +167,6 @@ mod tests {
     use std::process::{Command, Stdio};
 
     use super::*;
-    use crate::judge::PropertyDef;
 
     /// Whether all canaries pass in a process in which violations of a property are ignored.
     fn canaries_pass(disabled: &str) -> bool {
@@ -184,8 +183,7 @@ mod tests {
     #[test]
     fn every_property_has_a_canary() {
         assert!(canaries_pass(""), "the canaries pass with all properties enabled");
-        let is_checked = |property: &PropertyDef| crate::compat::successor(property.id).is_none();
-        for PropertyDef { id, title, .. } in registry().properties().filter(is_checked) {
+        for PropertyDef { id, title, .. } in registry().properties() {
             assert!(!canaries_pass(id), "{id}, {title}, has no canary");
             println!("{id:<4} {title}: its canary fails when it is disabled");
         }

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use lessor::{LeaseId, MemberId};
 
-use crate::judge::{Finding, Property, PropertyDef, Topic};
+use crate::judge::{Finding, PropertyDef, Topic};
 use crate::model::text;
 use crate::scenario::Need;
 
@@ -95,7 +95,7 @@ impl Healthy {
         let message = format!(
             "expected a lasting leader without a fault since {since}, got another election"
         );
-        Err(Finding::new(Property::L7, message).of(leader))
+        Err(Finding::new(PropertyDef::L7, message).of(leader))
     }
 
     /// Whether an obligation that arose at `since` should be met by now.
@@ -121,9 +121,8 @@ mod tests {
 
     #[test]
     fn canary_overdue_obligation() {
-        use Property::{L1, L3, L6, L7, L10, L11, L12};
-        let released = [L1, L3, L6, L7, L10, L11, L12].map(PropertyDef::from);
-        for property in released.into_iter().chain([
+        let shared = ["L1", "L3", "L6", "L7", "L10", "L11", "L12"].map(PropertyDef::of_id);
+        for property in shared.into_iter().map(Option::unwrap).chain([
             WAKE_UP,
             MEMBERSHIP_PROGRESS,
             EVENTUAL_EXPIRY,
@@ -147,7 +146,7 @@ mod tests {
     #[test]
     fn message_lists_pending_work() {
         let pending = ["a primary", "a response"]
-            .map(|expected| Obligation::new(Property::L7, secs(0), expected.to_owned()));
+            .map(|expected| Obligation::new(PropertyDef::L7, secs(0), expected.to_owned()));
         assert_eq!(
             HEALTHY.check(secs(40), &pending).unwrap_err().message,
             "expected a primary, but that is still pending 30s after 10.000, without a fault; also pending: \

@@ -6,7 +6,7 @@ use std::time::Duration;
 use lessor::{MemberId, Request};
 
 use super::Oracle;
-use crate::judge::{Finding, Property, Subject};
+use crate::judge::{Finding, PropertyDef, Subject};
 
 impl Oracle {
     pub(crate) fn lock_is_lost(&mut self, member: MemberId, period: Range<Duration>) {
@@ -37,7 +37,7 @@ impl Oracle {
             let what = format!(
                 "expected a store that has lost its lock to stop its member, but it served \"{request}\""
             );
-            let finding = Finding::new(Property::S9b, what).with([Subject::Event(came)]);
+            let finding = Finding::new(PropertyDef::S9b, what).with([Subject::Event(came)]);
             self.report_violation(now, member, finding);
         }
     }

@@ -12,7 +12,7 @@ use super::member_model::{Inspected, MemberModel};
 use super::recording::MemberRecording;
 use super::{Oracle, entry_after, lease_of};
 use crate::judge::parts::LogPart;
-use crate::judge::{Fact, Property};
+use crate::judge::{Fact, PropertyDef};
 use crate::model::{Store, named, text};
 
 impl Oracle {
@@ -361,7 +361,7 @@ impl Oracle {
         let before = self.findings.len();
         if !is_mid_command {
             if self.model(id).specification.is_some() {
-                self.checks.add_one(Property::SPEC);
+                self.checks.add_one(PropertyDef::SPEC);
             }
             self.check_fact(now, id, clock, &Fact::Stands { applied, digest });
         }

@@ -67,13 +67,13 @@ impl ExpectedMetrics {
 
 impl Oracle {
     /// Records the number of leases whose items the store failed to delete.
-    pub fn tells_undeleted(&mut self, member: MemberId, leases: usize) {
+    pub(crate) fn tells_undeleted(&mut self, member: MemberId, leases: usize) {
         let counts = &mut self.model(member).metrics.undeleted;
         *counts = [counts[1], leases];
     }
 
     /// Checks the metrics of an engine that is idle or has ended.
-    pub fn shows(
+    pub(crate) fn shows(
         &mut self,
         now: Duration,
         member: MemberId,

@@ -8,7 +8,7 @@ use toml::Spanned;
 
 use super::surroundings::rate;
 use super::{Checker, Diagnostic, MAX_LEASES, diagnostic, grantable, lease, positive};
-use crate::scenario::{Herd, Instruction, Policy, Script, ScriptHerd, ScriptStep, Span, file};
+use crate::scenario::{Herd, Instruction, Policy, Script, ScriptStep, Span, file};
 
 /// A default `first_lease` is a multiple of this.
 const ALIGNMENT: i64 = 1_000;
@@ -18,7 +18,7 @@ impl Checker {
         &self,
         herds: Vec<Spanned<file::Herd>>,
         scenario: &Script,
-    ) -> Result<Vec<ScriptHerd>, Diagnostic> {
+    ) -> Result<Vec<Herd>, Diagnostic> {
         let mut stated = stated_ids(&herds, &scenario.steps).into_iter().peekable();
         let mut next = ALIGNMENT;
         let mut allocate = |leases: u32| {
@@ -42,10 +42,7 @@ impl Checker {
                 .first_lease
                 .take()
                 .unwrap_or_else(|| Spanned::new(location, allocate(*herd.leases.get_ref())));
-            let policy = policy(&herd)?;
-            let has_one_endpoint = has_one_endpoint(&herd, scenario)?;
-            let base = self.herd(herd, name, &first_lease, &mut taken)?;
-            checked.push(ScriptHerd { base, policy, has_one_endpoint });
+            checked.push(self.herd(herd, name, &first_lease, &mut taken, scenario)?);
         }
         Ok(checked)
     }
@@ -58,7 +55,10 @@ impl Checker {
         name: String,
         first_lease: &Spanned<i64>,
         taken: &mut BTreeMap<i64, (i64, String)>,
+        scenario: &Script,
     ) -> Result<Herd, Diagnostic> {
+        let policy = policy(&herd)?;
+        let has_one_endpoint = has_one_endpoint(&herd, scenario)?;
         let leases = *herd.leases.get_ref();
         if !(1..=MAX_LEASES).contains(&leases) {
             let message = format!("leases is {leases}, but must be 1 to {MAX_LEASES}");
@@ -116,6 +116,8 @@ impl Checker {
             patience: herd.patience.map(|span| positive("timeout", &span)).transpose()?,
             keep_alive,
             drift_ppm: herd.drift_ppm.map(|ppm| rate("drift_ppm", &ppm)).transpose()?,
+            policy,
+            has_one_endpoint,
         })
     }
 }
@@ -151,9 +153,7 @@ fn policy(herd: &file::Herd) -> Result<Policy, Diagnostic> {
 
 fn has_one_endpoint(herd: &file::Herd, scenario: &Script) -> Result<bool, Diagnostic> {
     let Some(endpoints) = &herd.endpoints else { return Ok(false) };
-    let message = if scenario.schema < 9 {
-        "`endpoints` needs schema = 9 or later"
-    } else if *endpoints.get_ref() != 1 {
+    let message = if *endpoints.get_ref() != 1 {
         "`endpoints` can only be 1; leave it out for clients that know all members"
     } else if herd.client.is_none() && herd.renew_every.is_none() {
         "`endpoints` needs client = \"etcd\" or `renew_every`"

@@ -144,10 +144,11 @@ impl Checker {
     }
 
     pub(super) fn upkeep(&self, file: &file::Log) -> Result<Upkeep, Diagnostic> {
-        let election_timeout = file.election_timeout.as_ref();
+        let stated = file.election_timeout.as_ref().filter(|it| it.get_ref().0 != Duration::MAX);
+        let election_timeout = stated.map(|it| Spanned::new(it.span(), Span(it.get_ref().0)));
         Ok(Upkeep {
             election_timeout: election_timeout
-                .map(|timeout| positive("election_timeout", timeout))
+                .map(|timeout| positive("election_timeout", &timeout))
                 .transpose()?,
             compact_every: file.compact_every.map(|entries| entries.get().into()),
         })

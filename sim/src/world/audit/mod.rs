@@ -21,11 +21,11 @@ use super::clients::Recipes;
 use super::parts::agenda::Due;
 use super::parts::calls::Caller;
 use super::{HostAction, World};
+use crate::judge::PropertyDef;
 use crate::judge::bound::{Backlog, Promise};
 use crate::judge::obligation::{
     EVENTUAL_EXPIRY, Healthy, IDLE_RESOURCES, MEMBERSHIP_PROGRESS, WAKE_UP,
 };
-use crate::judge::{Property, PropertyDef};
 use crate::model::text;
 use crate::scenario::{Need, PartName};
 
@@ -209,17 +209,16 @@ impl World {
     }
 
     fn end_checked(&mut self) {
-        use Property::{L1, L3, L6, L7, L10, L11, L12};
         let scenario = &self.scenario;
         let shows_inside = self.parts().shows_state();
         let checked: [(PropertyDef, bool); 11] = [
-            (L1.into(), shows_inside),
-            (L3.into(), shows_inside),
-            (L6.into(), true),
-            (L7.into(), shows_inside),
-            (L10.into(), true),
-            (L11.into(), scenario.store == PartName::REDB_KEYS),
-            (L12.into(), self.run.audit().is_some()),
+            (PropertyDef::L1, shows_inside),
+            (PropertyDef::L3, shows_inside),
+            (PropertyDef::L6, true),
+            (PropertyDef::L7, shows_inside),
+            (PropertyDef::L10, true),
+            (PropertyDef::L11, scenario.store == PartName::REDB_KEYS),
+            (PropertyDef::L12, self.run.audit().is_some()),
             (EVENTUAL_EXPIRY, self.run.audit().is_some()),
             (IDLE_RESOURCES, scenario.host == PartName::DRIVER),
             (WAKE_UP, scenario.has_recipes()),

@@ -6,7 +6,7 @@ use lessor::MemberId;
 use lessor::driver::simulation::QUEUES;
 
 use super::stages::Audit;
-use crate::judge::Property;
+use crate::judge::PropertyDef;
 use crate::judge::obligation::{MEMBERSHIP_PROGRESS, Obligation, WAKE_UP};
 use crate::model::recipe::Pending;
 use crate::model::text;
@@ -23,7 +23,7 @@ impl World {
         let shows_inside = self.parts().shows_state();
         if primary.is_none() && shows_inside {
             let expected = format!("a primary among members {}", text::list(members, "none"));
-            pending.push(Obligation::new(Property::L7, Duration::ZERO, expected));
+            pending.push(Obligation::new(PropertyDef::L7, Duration::ZERO, expected));
         }
         pending.extend(self.deployment.changing().first().map(|member| {
             let expected = format!("the addition or removal of member {member} to complete");
@@ -31,13 +31,13 @@ impl World {
         }));
         pending.extend(self.calls.oldest_at(members).map(|call| {
             let expected = format!("a response to {}", call.request);
-            Obligation::new(Property::L6, call.sent, expected)
+            Obligation::new(PropertyDef::L6, call.sent, expected)
                 .at(call.member)
                 .about(call.request.lease())
         }));
         pending.extend(self.deployment.oldest_call().map(|sent| {
             let expected = format!("a response to the operator's call of {}", text::moment(sent));
-            Obligation::new(Property::L6, sent, expected)
+            Obligation::new(PropertyDef::L6, sent, expected)
         }));
         pending.extend(self.run.audit().into_iter().flat_map(Audit::unfinished_probes));
         if shows_inside {
@@ -58,7 +58,7 @@ impl World {
             ProcessState::Up | ProcessState::Gone => return None,
         };
         let expected = format!("member {member} to {verb}");
-        Some(Obligation::new(Property::L10, process.since(), expected).at(member))
+        Some(Obligation::new(PropertyDef::L10, process.since(), expected).at(member))
     }
 
     fn missing_entry(&self, member: MemberId) -> Option<Obligation> {
@@ -67,7 +67,7 @@ impl World {
         if self.observers.oracle().is_applying(member) {
             expected += " (it is still applying, so its host must pass `MemberInput::GoOn`)";
         }
-        Some(Obligation::new(Property::L3, committed_at, expected).at(member))
+        Some(Obligation::new(PropertyDef::L3, committed_at, expected).at(member))
     }
 
     fn next_expiry(&self, primary: MemberId) -> Option<Obligation> {
@@ -75,13 +75,13 @@ impl World {
         let (lease, deadline) = deadlines.min_by_key(|(_, deadline)| *deadline)?;
         let expected = format!("the expired lease {lease} to be revoked");
         let since = self.true_time(primary, deadline);
-        Some(Obligation::new(Property::L1, since, expected).at(primary).about(lease))
+        Some(Obligation::new(PropertyDef::L1, since, expected).at(primary).about(lease))
     }
 
     fn undeleted_keys(&self, member: MemberId) -> Option<Obligation> {
         self.machines.storage(member).has_undeleted_keys().then(|| {
             let expected = format!("the host of member {member} to delete keys of ended leases");
-            Obligation::new(Property::L11, Duration::ZERO, expected).at(member)
+            Obligation::new(PropertyDef::L11, Duration::ZERO, expected).at(member)
         })
     }
 

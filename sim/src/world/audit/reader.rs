@@ -7,7 +7,7 @@ use std::time::Duration;
 use lessor::{MemberId, Request, RequestError, Response};
 
 use super::stages::back_off;
-use crate::judge::Property;
+use crate::judge::PropertyDef;
 use crate::judge::obligation::{EVENTUAL_EXPIRY, Obligation};
 use crate::model::text;
 
@@ -91,7 +91,7 @@ impl ReadBack {
             (_, failure) => {
                 let last = failure.as_ref().map(|failure| format!(" (last response: {failure})"));
                 let expected = format!("a member to serve {request}{}", last.unwrap_or_default());
-                Obligation::new(Property::L12, self.since, expected)
+                Obligation::new(PropertyDef::L12, self.since, expected)
             }
         };
         Some(obligation.about(request.lease()))

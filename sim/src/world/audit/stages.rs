@@ -6,7 +6,7 @@ use lessor::{LeaseId, MemberId, Request, RequestError, Response};
 
 use super::reader::ReadBack;
 use crate::env::probe::Probe;
-use crate::judge::Property;
+use crate::judge::PropertyDef;
 use crate::judge::obligation::{Healthy, Obligation, WAKE_UP};
 
 pub(crate) struct Audit {
@@ -77,7 +77,7 @@ impl Audit {
         };
         pending.retain(|obligation| match obligation.property {
             WAKE_UP => obligation.since < self.began + LONGEST_AUDIT,
-            property if property == Property::L1.into() => {
+            property if property == PropertyDef::L1 => {
                 obligation.since <= until.max(self.abandoned_until)
             }
             _ => obligation.since <= until,
@@ -136,7 +136,10 @@ impl Audit {
 
     pub(crate) fn unfinished_probes(&self) -> impl Iterator<Item = Obligation> {
         self.probes.iter().filter_map(|probe| {
-            Some(Obligation::new(Property::L12, Duration::ZERO, probe.pending()?).at(probe.member))
+            Some(
+                Obligation::new(PropertyDef::L12, Duration::ZERO, probe.pending()?)
+                    .at(probe.member),
+            )
         })
     }
 

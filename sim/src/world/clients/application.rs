@@ -8,7 +8,7 @@ use lessor::{MemberId, Request, RequestError, Response};
 use super::Pending;
 use super::client::Process;
 use crate::generate::draw_recipes;
-use crate::judge::{ClusterEvent, RecipeEvent, Topic};
+use crate::judge::{Kind, RecipeEvent, Topic};
 use crate::model::recipe::Outcome;
 use crate::model::text;
 use crate::record::tag::Tag;
@@ -351,7 +351,7 @@ impl World {
             self.client_note_about(client, "operation", &text, tag);
         }
         let member = Some(self.clients[client].member());
-        self.observe_cluster(member, &ClusterEvent::Recipe(CLIENTS[client], event));
+        self.check(member, Kind::Recipe(CLIENTS[client], event));
         // Retry the audit's lock, so that it stays pending until the cluster serves it.
         if let RecipeEvent::Returned(
             _,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use lessor::{MemberId, Request, RequestError, Response};
 
 use super::is_shown;
-use crate::judge::ClusterEvent;
+use crate::judge::Kind;
 use crate::world::parts::calls::Caller;
 use crate::world::{ClientTask, World};
 
@@ -41,7 +41,7 @@ impl World {
     ) -> u64 {
         let id = self.clients.next_request();
         if client.is_some() {
-            self.observe_cluster(Some(member), &ClusterEvent::Relayed(&request));
+            self.check(Some(member), Kind::Relayed(&request));
         }
         self.send_request(Caller::Server(client, id), Some(member), request, false);
         id

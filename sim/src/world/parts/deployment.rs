@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use lessor::MemberId;
 
+use crate::scenario::Fault;
 use crate::scenario::Script;
-use crate::scenario::operation::Disruption;
 
 pub(crate) struct Deployment {
     /// The start time of each of the operator's calls. The `Weak` is dead once the call has ended.
@@ -21,8 +21,8 @@ pub(crate) struct Deployment {
     leaving: BTreeSet<MemberId>,
     /// How many removals of intact voters were requested while another member had lost its log.
     leaving_after_loss: usize,
-    /// The lasting disruptions, each with its step, its member and its end time.
-    conditions: Vec<(usize, MemberId, Disruption, Duration)>,
+    /// The lasting faults that are not primitive, each with its step, its member and its end time.
+    conditions: Vec<(usize, MemberId, Fault, Duration)>,
     /// How often each member's address has changed.
     moves: BTreeMap<MemberId, u32>,
     /// Whether an address may be unreplicated, because the cluster has not been healthy for long since it changed.
@@ -144,7 +144,7 @@ impl Deployment {
         &mut self,
         step: usize,
         member: MemberId,
-        condition: Disruption,
+        condition: Fault,
         until: Duration,
     ) {
         self.conditions.push((step, member, condition, until));
@@ -158,7 +158,7 @@ impl Deployment {
         &self,
         now: Duration,
         member: MemberId,
-    ) -> impl Iterator<Item = (usize, &Disruption)> {
+    ) -> impl Iterator<Item = (usize, &Fault)> {
         let active =
             self.conditions.iter().filter(move |(_, of, _, until)| *of == member && now < *until);
         active.map(|(step, _, condition, _)| (*step, condition))

@@ -74,7 +74,7 @@ impl Steps {
     }
 
     pub(crate) fn has_fault_after(&self, at: Duration) -> bool {
-        self.all.iter().any(|step| step.at > at && matches!(step.action, Instruction::Fault(_)))
+        self.all.iter().any(|step| step.at > at && step.action.is_primitive_fault())
     }
 
     /// Appends an action of the injector of step `parent`. Returns the new step's number, or `None` if the action is

@@ -9,8 +9,7 @@ use lessor_raft::machine::saved_starts;
 use crate::env::disk::{FaultyDisk, Fuse, FuseAt};
 use crate::env::journal::last_record_offset;
 use crate::judge::Exchange;
-use crate::scenario::operation::Edit;
-use crate::scenario::{Crash, CrashWhen, Script, Unsynced};
+use crate::scenario::{Crash, CrashWhen, Edit, Script, Unsynced};
 
 #[derive(Default)]
 pub(crate) struct Storage {

@@ -11,7 +11,7 @@ use std::sync::atomic::AtomicBool;
 
 use lessor_sim::host::{Options, Testbed};
 use lessor_sim::record::report::Verdict;
-use lessor_sim::scenario::Scenario;
+use lessor_sim::scenario::Script;
 use lessor_sim::{Client, ClientError, Simulation};
 use test_support::printed::{
     assert_clean, assert_prints, assert_prints_with, ran_with_warnings_captured,
@@ -204,7 +204,7 @@ fn exit_outside_a_client_fails() {
 
 #[test]
 fn cancelled_replay_is_not_clean() {
-    let scenario = Scenario::parse("cancelled", "schema = 2\nduration = '2s'").unwrap();
+    let scenario = Script::from_toml("cancelled", "schema = 2\nduration = '2s'").unwrap();
     let verdict = |is_cancelled: bool| {
         let give_up = Some(Arc::new(AtomicBool::new(is_cancelled)));
         Testbed::new().replay_with(&scenario, &Options { give_up, ..Options::default() }).verdict()

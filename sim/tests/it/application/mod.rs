@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use lessor::concurrency::{Mutex, Session};
 use lessor::{LogIndex, Ttl};
-use lessor_sim::scenario::Scenario;
+use lessor_sim::scenario::Script;
 use lessor_sim::{Client, ClientError, Failure, Simulation};
 use test_support::printed::ran_with_warnings_captured;
 
@@ -96,7 +96,8 @@ fn failure_is_shrunk_saved_and_replayed() {
     let failure = ledger(directory.path(), false).try_run().unwrap_err();
     assert_eq!(failure.invariant(), Some("tokens never fall"), "{failure}");
     // One step waits for a leader.
-    assert!(Scenario::load(failure.scenario().unwrap()).unwrap().steps.len() <= 3, "{failure}");
+    let saved = Script::from_file(failure.scenario().unwrap()).unwrap().to_toml();
+    assert!(saved.matches("[[step]]").count() <= 3, "{failure}");
     assert!(failure.timeline().unwrap().exists());
     for part in [
         "writing token=#",

@@ -1,7 +1,7 @@
 //! A scenario file answers its question truly: about locks, lapses, periods and a failover's timing.
 
 use lessor_sim::record::report::Verdict;
-use lessor_sim::scenario::{Scenario, Script};
+use lessor_sim::scenario::Script;
 
 use crate::file_campaign::Directory;
 use crate::roles::{LOGS, clean, findings, line, replay};
@@ -217,15 +217,17 @@ fn only_schema_7_derives_settings() {
         ("schema = 7\nconfig.extend = '1s'", 8, 1),
         ("schema = 6", 2, 1),
     ] {
-        let scenario =
-            Scenario::parse("x", &format!("{head}\nduration = '1s'\nlog.election_timeout = '5s'"))
-                .unwrap();
+        let scenario = Script::from_toml(
+            "x",
+            &format!("{head}\nduration = '1s'\nlog.election_timeout = '5s'"),
+        )
+        .unwrap();
         let config = &scenario.config.all;
         assert_eq!(
             (config.min_ttl.as_duration().as_secs(), config.extend.as_secs()),
             (min_ttl, extend)
         );
-        assert_eq!(Scenario::parse("x", &scenario.to_toml()).unwrap(), scenario);
+        assert_eq!(Script::from_toml("x", &scenario.to_toml()).unwrap(), scenario);
     }
 }
 

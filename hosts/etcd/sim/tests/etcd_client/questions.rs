@@ -17,7 +17,7 @@ fn asked<S: std::fmt::Debug + Send + 'static>(
     body: &str,
     directory: &Path,
 ) -> Simulation<S> {
-    let script = Script::from_toml("x", &format!("schema = 10\n{body}")).unwrap();
+    let script = Script::from_toml("x", &format!("schema = 11\n{body}")).unwrap();
     test.script(script).regressions(directory)
 }
 

@@ -9,7 +9,9 @@ use std::time::Duration;
 use lessor::driver::CallError;
 use lessor::{Error, Instant, LeaseId, MemberId, Request, RequestError, Response, Ticket, Ttl};
 
-use crate::judge::invariant::{Fact, FactCheck, Finding, GuardNews, Judgements, Property, Scene};
+use crate::judge::invariant::{
+    Fact, FactCheck, Finding, GuardNews, Judgements, PropertyDef, Scene,
+};
 use crate::model::clock::Clock;
 
 #[derive(Debug, Default)]
@@ -76,7 +78,7 @@ impl FactCheck for KeepAlive {
                         let what = format!(
                             "expected lease {id}'s guard to stop after its end, but it renewed"
                         );
-                        return Err(Finding::new(Property::S18, what).about(*id));
+                        return Err(Finding::new(PropertyDef::S18, what).about(*id));
                     }
                     guard.check_interval(*id, sent)?;
                     guard.pending.insert(*ticket, (sent, None));
@@ -170,7 +172,7 @@ impl KeepAlive {
                 let Some(guard) = self.guards.remove(&id) else { return Ok(()) };
                 guard.check_overdue_loss(scene, id)?;
                 guard.check_reason(scene, id, why)?;
-                return checks.pass(&[Property::S18]);
+                return checks.pass(&[PropertyDef::S18]);
             }
         }
         Ok(())
@@ -234,7 +236,7 @@ impl GuardModel {
         if late > 2 * TOLERANCE {
             let what =
                 format!("expected lease {id}'s guard to renew on time, but it is {late:?} late");
-            return Err(Finding::new(Property::S18, what).about(id).of(self.of));
+            return Err(Finding::new(PropertyDef::S18, what).about(id).of(self.of));
         }
         Ok(())
     }
@@ -247,7 +249,7 @@ impl GuardModel {
         let waited = sent.saturating_since(before);
         if waited < least {
             let what = format!("expected {least:?} between renews of lease {id}, got {waited:?}");
-            return Err(Finding::new(Property::S18, what).about(id).of(self.of));
+            return Err(Finding::new(PropertyDef::S18, what).about(id).of(self.of));
         }
         Ok(())
     }
@@ -267,7 +269,7 @@ impl GuardModel {
                 "expected lease {id}'s guard to report its engine's end, got nothing for \
                  {late:?}"
             );
-            return Err(Finding::new(Property::S18, what).about(id).of(self.of));
+            return Err(Finding::new(PropertyDef::S18, what).about(id).of(self.of));
         }
         let clock = self.clock.read(scene.now);
         // A late response may arrive after its TTL has passed.
@@ -281,7 +283,7 @@ impl GuardModel {
             let late = clock.saturating_since(end);
             let what =
                 format!("expected lease {id}'s guard to time out {late:.3?} ago, but it did not");
-            return Err(Finding::new(Property::S18, what).about(id).of(self.of));
+            return Err(Finding::new(PropertyDef::S18, what).about(id).of(self.of));
         }
         Ok(())
     }
@@ -306,7 +308,7 @@ impl GuardModel {
         };
         if wrong {
             let what = format!("expected lease {id}'s guard to continue, got: {why}");
-            return Err(Finding::new(Property::S18, what).about(id).of(self.of));
+            return Err(Finding::new(PropertyDef::S18, what).about(id).of(self.of));
         }
         Ok(())
     }
@@ -330,7 +332,7 @@ mod tests {
     fn guard_event(
         history: &mut History<KeepAlive>,
         news: GuardNews<'_>,
-    ) -> Result<Checked, Property> {
+    ) -> Result<Checked, PropertyDef> {
         let fact = Fact::Guard { lease: lease(7), news };
         history.check(fact).map_err(|broken| broken.property)
     }
@@ -364,7 +366,7 @@ mod tests {
         history: &mut History<KeepAlive>,
         at: u64,
         why: &CallError,
-    ) -> Result<Checked, Property> {
+    ) -> Result<Checked, PropertyDef> {
         history.at(at);
         guard_event(history, GuardNews::Lost { why })
     }
@@ -372,13 +374,13 @@ mod tests {
     #[test]
     fn canary_guard_counts_from_response() {
         assert_eq!(lost(&mut guarded(), 15_000, &UNKNOWN), Ok(Checked::Holds));
-        assert_eq!(lost(&mut guarded(), 16_000, &UNKNOWN), Err(Property::S18));
+        assert_eq!(lost(&mut guarded(), 16_000, &UNKNOWN), Err(PropertyDef::S18));
     }
 
     #[test]
     fn canary_guard_never_reports_loss() {
         let end = crate::judge::fact::End::default();
-        for (at, verdict) in [(14_999, None), (15_002, Some(Property::S18))] {
+        for (at, verdict) in [(14_999, None), (15_002, Some(PropertyDef::S18))] {
             let mut history = guarded();
             history.at(at);
             let seen = history.check(Fact::Ended { end: &end });
@@ -388,7 +390,7 @@ mod tests {
 
     #[test]
     fn canary_guard_awaits_a_response_beyond_its_deadline() {
-        for (at, verdict) in [(15_000, None), (15_002, Some(Property::S18))] {
+        for (at, verdict) in [(15_000, None), (15_002, Some(PropertyDef::S18))] {
             let mut history = guarded();
             let ticket = Ticket(2);
             history.at(8_334);
@@ -406,7 +408,7 @@ mod tests {
     #[test]
     fn canary_guard_misses_engine_exit() {
         let stopped = CallError::Request(RequestError::Stopped);
-        for (at, verdict) in [(7_000, Ok(Checked::Holds)), (8_334, Err(Property::S18))] {
+        for (at, verdict) in [(7_000, Ok(Checked::Holds)), (8_334, Err(PropertyDef::S18))] {
             let mut history = guarded();
             history.at(7_000);
             history.holds(Fact::Gone);
@@ -417,7 +419,7 @@ mod tests {
     #[test]
     fn starved_engine_aborts_late() {
         let stopped = CallError::Request(RequestError::Stopped);
-        for (at, verdict) in [(7_013, Ok(Checked::Holds)), (7_015, Err(Property::S18))] {
+        for (at, verdict) in [(7_013, Ok(Checked::Holds)), (7_015, Err(PropertyDef::S18))] {
             let mut history = guarded();
             history.at(7_000);
             history.holds(Fact::Gone);
@@ -429,13 +431,13 @@ mod tests {
 
     #[test]
     fn canary_guard_times_out_early() {
-        assert_eq!(lost(&mut guarded(), 14_999, &UNKNOWN), Err(Property::S18));
-        assert_eq!(lost(&mut guarded(), 14_999, &CallError::Unattended), Err(Property::S18));
+        assert_eq!(lost(&mut guarded(), 14_999, &UNKNOWN), Err(PropertyDef::S18));
+        assert_eq!(lost(&mut guarded(), 14_999, &CallError::Unattended), Err(PropertyDef::S18));
     }
 
     #[test]
     fn canary_invented_rejection() {
-        assert_eq!(lost(&mut guarded(), 9_000, &NOT_FOUND), Err(Property::S18));
+        assert_eq!(lost(&mut guarded(), 9_000, &NOT_FOUND), Err(PropertyDef::S18));
         let mut history = guarded();
         history.at(8_334);
         assert_eq!(guard_event(&mut history, GuardNews::Looks), Ok(Checked::Skipped));
@@ -448,7 +450,7 @@ mod tests {
     #[test]
     fn canary_guard_renews_after_rejection() {
         let mut history = guarded();
-        for (at, ticket, verdict) in [(8_334, 2, None), (9_334, 3, Some(Property::S18))] {
+        for (at, ticket, verdict) in [(8_334, 2, None), (9_334, 3, Some(PropertyDef::S18))] {
             history.at(at);
             history.holds(Fact::Guard { lease: lease(7), news: GuardNews::Looks });
             let came = Fact::Came { ticket: Ticket(ticket), request: &renew(7) };
@@ -464,14 +466,14 @@ mod tests {
     #[test]
     fn canary_wrong_renew_interval() {
         // The next renew is due a third of the 10 s TTL after the one at 5 s, or a tenth of the TTL after a failed one.
-        for (at, verdict) in [(8_333, Err(Property::S18)), (8_334, Ok(()))] {
+        for (at, verdict) in [(8_333, Err(PropertyDef::S18)), (8_334, Ok(()))] {
             let mut history = guarded();
             history.at(at);
             assert_eq!(guard_event(&mut history, GuardNews::Looks), Ok(Checked::Skipped));
             let came = Fact::Came { ticket: Ticket(2), request: &renew(7) };
             assert_eq!(history.check(came).map(drop).map_err(|broken| broken.property), verdict);
         }
-        for (at, verdict) in [(9_333, Err(Property::S18)), (9_334, Ok(()))] {
+        for (at, verdict) in [(9_333, Err(PropertyDef::S18)), (9_334, Ok(()))] {
             let mut history = guarded();
             history.at(8_334);
             assert_eq!(guard_event(&mut history, GuardNews::Looks), Ok(Checked::Skipped));
@@ -483,7 +485,7 @@ mod tests {
         }
         let mut history = guarded();
         history.at(8_336);
-        assert_eq!(guard_event(&mut history, GuardNews::Looks), Err(Property::S18));
+        assert_eq!(guard_event(&mut history, GuardNews::Looks), Err(PropertyDef::S18));
     }
 
     /// A foreign renew can be, for example, an earlier guard's renew that the network has delayed.
@@ -495,7 +497,7 @@ mod tests {
         history.holds(Fact::Sent { call: 5, request: &renew(7) });
         history.holds(Fact::Came { ticket: Ticket(2), request: &renew(7) });
         let came = Fact::Came { ticket: Ticket(3), request: &renew(7) };
-        assert_eq!(history.check(came).map_err(|broken| broken.property), Err(Property::S18));
+        assert_eq!(history.check(came).map_err(|broken| broken.property), Err(PropertyDef::S18));
     }
 
     #[test]
@@ -505,12 +507,12 @@ mod tests {
         assert_eq!(lost(&mut history, 18_334, &UNKNOWN), Ok(Checked::Holds));
         let mut history = guarded();
         renews(&mut history, Ticket(2), 8_334, 8_400);
-        assert_eq!(lost(&mut history, 17_000, &UNKNOWN), Err(Property::S18));
+        assert_eq!(lost(&mut history, 17_000, &UNKNOWN), Err(PropertyDef::S18));
     }
 
     #[test]
     fn canary_guard_counts_from_forwarded_response() {
-        for (at, verdict) in [(18_334, Ok(Checked::Holds)), (18_400, Err(Property::S18))] {
+        for (at, verdict) in [(18_334, Ok(Checked::Holds)), (18_400, Err(PropertyDef::S18))] {
             let mut history = guarded();
             history.at(8_334);
             assert_eq!(guard_event(&mut history, GuardNews::Looks), Ok(Checked::Skipped));

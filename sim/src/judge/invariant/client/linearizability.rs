@@ -14,7 +14,7 @@ use lessor::{
 };
 
 use crate::judge::Subject;
-use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, Property, Scene};
+use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, PropertyDef, Scene};
 use crate::model::text;
 use crate::model::{Applied, Lease};
 use crate::scenario::{PartName, Script};
@@ -71,12 +71,12 @@ impl FactCheck for Linearizability {
                     let lease = lease.or_else(|| text::lease_of_answer(answer));
                     let compared =
                         [Subject::Event(*began), Subject::Entry(first), Subject::Entry(last)];
-                    let finding = Finding::new(Property::S14, what).about(lease);
+                    let finding = Finding::new(PropertyDef::S14, what).about(lease);
                     return Err(finding.with(Subject::of_request(request)).with(compared));
                 };
                 let before = self.responses.last().map_or(LogIndex(0), |(_, index)| *index);
                 self.responses.push((scene.now, index.max(before)));
-                return checks.pass(&[Property::S14]);
+                return checks.pass(&[PropertyDef::S14]);
             }
             _ => {}
         }
@@ -328,7 +328,7 @@ mod tests {
         at: u64,
         request: &Request,
         answer: &Result<Response, RequestError>,
-    ) -> Result<Checked, Property> {
+    ) -> Result<Checked, PropertyDef> {
         history.at(at + 1);
         let began = Duration::from_millis(at);
         let answered = Fact::Answered { request, began, sent: began, answer };
@@ -350,7 +350,7 @@ mod tests {
         // The grant is not acknowledged yet.
         assert_eq!(check_response(&mut history, 1_000, &lookup, &absent), Ok(Checked::Holds));
         assert_eq!(check_response(&mut history, 2_000, &lookup, &present), Ok(Checked::Holds));
-        assert_eq!(check_response(&mut history, 3_000, &lookup, &absent), Err(Property::S14));
+        assert_eq!(check_response(&mut history, 3_000, &lookup, &absent), Err(PropertyDef::S14));
         // This lookup was sent before the response that showed the lease arrived.
         assert_eq!(check_response(&mut history, 2_000, &lookup, &absent), Ok(Checked::Holds));
     }
@@ -375,7 +375,7 @@ mod tests {
         for wrong in [answered(2, "a"), answered(2, ""), answered(1, "a"), answered(3, "ab")] {
             assert_eq!(
                 check_response(&mut history, 0, &request, &wrong),
-                Err(Property::S14),
+                Err(PropertyDef::S14),
                 "{wrong:?}"
             );
         }
@@ -392,11 +392,11 @@ mod tests {
         assert_eq!(check_response(&mut history, 0, &grant, &ok), Ok(Checked::Holds));
         let revoke = Request::Revoke { id: lease(7) };
         let done = Ok(Response::Applied { index: LogIndex(2) });
-        assert_eq!(check_response(&mut history, 0, &revoke, &done), Err(Property::S14));
+        assert_eq!(check_response(&mut history, 0, &revoke, &done), Err(PropertyDef::S14));
         history.log(2, revoked(7));
         assert_eq!(check_response(&mut history, 1_000, &revoke, &done), Ok(Checked::Holds));
         // The grant was before the revoke.
-        assert_eq!(check_response(&mut history, 2_000, &grant, &ok), Err(Property::S14));
+        assert_eq!(check_response(&mut history, 2_000, &grant, &ok), Err(PropertyDef::S14));
     }
 
     #[test]
@@ -409,7 +409,7 @@ mod tests {
         assert_eq!(check_response(&mut history, 1_000, &revoke, &done), Ok(Checked::Holds));
         let renewed = Ok(renewed(10_000));
         assert_eq!(check_response(&mut history, 500, &renew(7), &renewed), Ok(Checked::Holds));
-        assert_eq!(check_response(&mut history, 2_000, &renew(7), &renewed), Err(Property::S14));
+        assert_eq!(check_response(&mut history, 2_000, &renew(7), &renewed), Err(PropertyDef::S14));
         assert_eq!(check_response(&mut history, 2_000, &renew(7), &NOT_FOUND), Ok(Checked::Holds));
     }
 
@@ -423,12 +423,12 @@ mod tests {
         let claim = |id| Request::Claim { id: lease(id), items: vec!["k".into()] };
         let at = |index| Ok(Response::Applied { index: LogIndex(index) });
         let held = |by| Err(RequestError::Refused(Error::ItemHeld(lease(by))));
-        assert_eq!(check_response(&mut history, 0, &claim(7), &at(2)), Err(Property::S14));
+        assert_eq!(check_response(&mut history, 0, &claim(7), &at(2)), Err(PropertyDef::S14));
         assert_eq!(check_response(&mut history, 0, &claim(7), &at(3)), Ok(Checked::Holds));
-        assert_eq!(check_response(&mut history, 0, &claim(8), &at(4)), Err(Property::S14));
+        assert_eq!(check_response(&mut history, 0, &claim(8), &at(4)), Err(PropertyDef::S14));
         assert_eq!(check_response(&mut history, 0, &claim(8), &held(7)), Ok(Checked::Holds));
-        assert_eq!(check_response(&mut history, 0, &claim(8), &held(9)), Err(Property::S14));
-        assert_eq!(check_response(&mut history, 0, &claim(7), &held(7)), Err(Property::S14));
+        assert_eq!(check_response(&mut history, 0, &claim(8), &held(9)), Err(PropertyDef::S14));
+        assert_eq!(check_response(&mut history, 0, &claim(7), &held(7)), Err(PropertyDef::S14));
     }
 
     #[test]
@@ -443,10 +443,10 @@ mod tests {
         let held = Ok(Response::LeaseOf(Some(lease(7))));
         assert_eq!(check_response(&mut history, 1_000, &of, &held), Ok(Checked::Holds));
         let free = Ok(Response::LeaseOf(None));
-        assert_eq!(check_response(&mut history, 2_000, &of, &free), Err(Property::S14));
+        assert_eq!(check_response(&mut history, 2_000, &of, &free), Err(PropertyDef::S14));
         let listed = Ok(Response::Leases(one));
         let none = Ok(Response::Leases(Vec::new()));
         assert_eq!(check_response(&mut history, 2_000, &list, &listed), Ok(Checked::Holds));
-        assert_eq!(check_response(&mut history, 2_000, &list, &none), Err(Property::S14));
+        assert_eq!(check_response(&mut history, 2_000, &list, &none), Err(PropertyDef::S14));
     }
 }

@@ -2,12 +2,11 @@
 //! item that enters the log was in a request.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use lessor::{Command, HostCommand, Item, Request};
 
 use super::denied_write::Write;
-use crate::judge::{Check, Checker, ClusterEvent, Fact, PropertyDef, Scene};
+use crate::judge::{Check, Checker, Event, Fact, Kind, PropertyDef, Scene};
 use crate::scenario::{PartName, Script};
 
 #[derive(Default)]
@@ -32,14 +31,14 @@ impl Checker for RequestedWrite {
         self.applies
     }
 
-    fn on_cluster_event(&mut self, _: Duration, event: &ClusterEvent<'_>) -> Check {
-        let (ClusterEvent::Called(request) | ClusterEvent::Relayed(request)) = event else {
+    fn on_event(&mut self, event: &Event<'_>) -> Check {
+        let (Kind::Called(request) | Kind::Relayed(request)) = event.kind else {
             return Check::skip();
         };
         let Some(write) = Write::of(request) else { return Check::skip() };
         let count = self.in_flight.entry(write).or_default();
-        match (event, *count) {
-            (ClusterEvent::Called(_), _) => *count += 1,
+        match (&event.kind, *count) {
+            (Kind::Called(_), _) => *count += 1,
             (_, 1..) => *count -= 1,
             (_, 0) => {
                 let expected = format_args!("a client to send \"{request}\" once for each call");
@@ -85,6 +84,8 @@ impl Checker for RequestedWrite {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
     use crate::judge::invariant::harness::{Observed, entry, fails, lease};
 
@@ -96,8 +97,11 @@ mod tests {
     fn canary_write_sent_twice() {
         let mut checker = RequestedWrite::default();
         let request = &attach();
-        let events = [ClusterEvent::Called, ClusterEvent::Relayed, ClusterEvent::Relayed];
-        let checks = events.map(|it| checker.on_cluster_event(Duration::ZERO, &it(request)));
+        let events = [Kind::Called, Kind::Relayed, Kind::Relayed];
+        let checks = events.map(|it| {
+            let clock = lessor::Instant::ZERO;
+            checker.on_event(&Event { now: Duration::ZERO, member: None, clock, kind: it(request) })
+        });
         assert_eq!(checks.each_ref().map(fails::<RequestedWrite>), [false, false, true]);
     }
 

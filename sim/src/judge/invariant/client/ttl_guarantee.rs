@@ -16,7 +16,7 @@ use lessor::{Command, LeaseId, Ttl};
 use super::revokes::Revokes;
 use crate::judge::Subject;
 use crate::judge::invariant::{
-    Fact, FactCheck, Finding, Judgements, Property, Scene, guaranteed_by,
+    Fact, FactCheck, Finding, Judgements, PropertyDef, Scene, guaranteed_by,
 };
 
 /// The guaranteed end of each lease.
@@ -97,7 +97,7 @@ impl FactCheck for TtlGuarantee {
 }
 
 impl TtlGuarantee {
-    fn finding(&self, property: Property, id: LeaseId, what: String) -> Finding {
+    fn finding(&self, property: PropertyDef, id: LeaseId, what: String) -> Finding {
         let promise = self.promised_at.get(&id).copied().map(Subject::Event);
         Finding::new(property, what).about(id).with(promise)
     }
@@ -110,8 +110,8 @@ impl TtlGuarantee {
         checks: &mut Judgements,
     ) -> Result<(), Finding> {
         let guarantees = [
-            (Property::S2, self.until.get(&id).filter(|_| scene.clocks_hold)),
-            (Property::L2, self.healed_until.get(&id)),
+            (PropertyDef::S2, self.until.get(&id).filter(|_| scene.clocks_hold)),
+            (PropertyDef::L2, self.healed_until.get(&id)),
         ];
         for (property, until) in guarantees {
             let Some(until) = until else { continue };
@@ -144,9 +144,9 @@ impl TtlGuarantee {
                 "expected lease {id}'s checkpoint to cover its guarantee, got {left}, \
                  {short:?} short"
             );
-            return Err(self.finding(Property::S1c, id, what));
+            return Err(self.finding(PropertyDef::S1c, id, what));
         }
-        checks.pass(&[Property::S1c])
+        checks.pass(&[PropertyDef::S1c])
     }
 }
 
@@ -193,7 +193,7 @@ mod tests {
     fn canary_lease_ends_before_guarantee() {
         let mut history = guaranteed_until_15_s();
         history.at(14_999);
-        assert_eq!(history.try_log(2, revoked(7)).map_err(|b| b.property), Err(Property::S2));
+        assert_eq!(history.try_log(2, revoked(7)).map_err(|b| b.property), Err(PropertyDef::S2));
     }
 
     #[test]
@@ -231,7 +231,7 @@ mod tests {
 
     #[test]
     fn canary_lease_lost_after_healing() {
-        for (healed, property) in [(5_001, None), (5_000, Some(Property::L2))] {
+        for (healed, property) in [(5_001, None), (5_000, Some(PropertyDef::L2))] {
             let mut history = History::<TtlGuarantee>::default();
             history.clocks_hold = false;
             history.healed = Some(Duration::from_millis(healed));
@@ -253,7 +253,7 @@ mod tests {
         history.at(7_000);
         assert_eq!(history.try_log(2, checkpointed(7, 8_000)), Ok(Checked::Holds));
         let short = history.try_log(3, checkpointed(7, 7_998));
-        assert_eq!(short.map_err(|broken| broken.property), Err(Property::S1c));
+        assert_eq!(short.map_err(|broken| broken.property), Err(PropertyDef::S1c));
     }
 
     #[test]
@@ -267,7 +267,7 @@ mod tests {
         let acknowledged = answered(&request, sent, &answer);
         assert_eq!(
             history.check(acknowledged).map_err(|broken| broken.property),
-            Err(Property::S1c)
+            Err(PropertyDef::S1c)
         );
     }
 
@@ -292,7 +292,7 @@ mod tests {
         let answer = Ok(renewed(60_000));
         history.holds(answered(&request, sent, &answer));
         history.at(30_000);
-        assert_eq!(history.try_log(4, revoked(7)).map_err(|b| b.property), Err(Property::S2));
+        assert_eq!(history.try_log(4, revoked(7)).map_err(|b| b.property), Err(PropertyDef::S2));
     }
 
     #[test]
@@ -305,6 +305,6 @@ mod tests {
         let answer = Ok(renewed(10_000));
         let sent = Duration::from_secs(11);
         let acknowledged = answered(&request, sent, &answer);
-        assert_eq!(history.check(acknowledged).map_err(|b| b.property), Err(Property::S2));
+        assert_eq!(history.check(acknowledged).map_err(|b| b.property), Err(PropertyDef::S2));
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use lessor::{Command, LeaseId, LogIndex, Request, Response};
 
-use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, Property, Scene};
+use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, PropertyDef, Scene};
 
 /// The restore count and index of each ID's first grant.
 #[derive(Debug, Default)]
@@ -41,9 +41,9 @@ impl FactCheck for UniqueId {
             } => {
                 if self.granted.get(id).is_some_and(|first| *first != (self.log, *index)) {
                     let what = format!("expected a new ID, but lease {id} existed before");
-                    return Err(Finding::new(Property::S2b, what).about(Some(*id)));
+                    return Err(Finding::new(PropertyDef::S2b, what).about(Some(*id)));
                 }
-                return checks.pass(&[Property::S2b]);
+                return checks.pass(&[PropertyDef::S2b]);
             }
             _ => {}
         }
@@ -64,7 +64,11 @@ mod tests {
     use super::*;
     use crate::judge::invariant::harness::{Checked, History, granted, lease, revoked};
 
-    fn picked(history: &mut History<UniqueId>, id: i64, index: u64) -> Result<Checked, Property> {
+    fn picked(
+        history: &mut History<UniqueId>,
+        id: i64,
+        index: u64,
+    ) -> Result<Checked, PropertyDef> {
         let ttl = Ttl::from_secs(10);
         let answer = &Ok(Response::Granted { id: lease(id), ttl, index: LogIndex(index) });
         let request = &Request::Grant { id: None, ttl };
@@ -80,7 +84,7 @@ mod tests {
         assert_eq!(picked(&mut history, 7, 1), Ok(Checked::Holds));
         history.log(2, revoked(7));
         history.log(3, granted(7, 10_000));
-        assert_eq!(picked(&mut history, 7, 3), Err(Property::S2b));
+        assert_eq!(picked(&mut history, 7, 3), Err(PropertyDef::S2b));
     }
 
     #[test]
@@ -92,7 +96,7 @@ mod tests {
         history.state().leases.clear();
         history.log(1, granted(7, 10_000));
         history.log(2, granted(8, 10_000));
-        assert_eq!(picked(&mut history, 8, 2), Err(Property::S2b));
+        assert_eq!(picked(&mut history, 8, 2), Err(PropertyDef::S2b));
         history.log(3, granted(9, 10_000));
         assert_eq!(picked(&mut history, 9, 3), Ok(Checked::Holds));
     }

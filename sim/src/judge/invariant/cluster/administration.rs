@@ -12,7 +12,7 @@ use lessor_raft::{GroupError, Roster, is_replacement_id};
 use super::is_fast_cluster;
 use crate::judge::bound::{Bounds, Promise};
 use crate::judge::obligation::MEMBERSHIP_PROGRESS;
-use crate::judge::{AdminCall, Check, Checker, ClusterEvent, Event, Health, Kind, PropertyDef};
+use crate::judge::{AdminCall, Check, Checker, Event, Health, Kind, PropertyDef};
 use crate::model::text;
 use crate::scenario::Script;
 
@@ -100,25 +100,23 @@ impl Checker for Administration {
         self.applies
     }
 
-    fn on_cluster_event(&mut self, _: Duration, event: &ClusterEvent<'_>) -> Check {
-        match *event {
-            ClusterEvent::Health(health) => {
+    fn on_event(&mut self, event: &Event<'_>) -> Check {
+        match event.kind {
+            Kind::Health(health) => {
                 self.health.clone_from(health);
                 Check::skip()
             }
-            ClusterEvent::Roster { at, sent, roster, addresses } if self.is_stable_since(sent) => {
+            Kind::Roster { at, sent, roster, addresses } if self.is_stable_since(sent) => {
                 self.check_roster(at, roster, addresses)
             }
-            ClusterEvent::AdminReturned { call, at, sent, result } => {
-                match self.expected(call, at, sent) {
-                    None => Check::skip(),
-                    Some(expected) if expected == result => Check::pass(),
-                    Some(expected) => Check::fail(
-                        format_args!("{} for {call:?}", describe(expected)),
-                        describe(result),
-                    ),
-                }
-            }
+            Kind::AdminReturned { call, at, sent, result } => match self.expected(call, at, sent) {
+                None => Check::skip(),
+                Some(expected) if expected == result => Check::pass(),
+                Some(expected) => Check::fail(
+                    format_args!("{} for {call:?}", describe(expected)),
+                    describe(result),
+                ),
+            },
             _ => Check::skip(),
         }
     }
@@ -161,11 +159,8 @@ impl Checker for MembershipProgress {
         if let Kind::GroupChanged { .. } = event.kind {
             self.since = event.now;
         }
-        Check::skip()
-    }
-
-    fn on_cluster_event(&mut self, now: Duration, event: &ClusterEvent<'_>) -> Check {
-        let ClusterEvent::Health(health) = event else { return Check::skip() };
+        let Kind::Health(health) = event.kind else { return Check::skip() };
+        let now = event.now;
         if health.changing == 0 || !(health.unimpaired_since.is_some() || health.is_removal_due) {
             self.since = now;
             return Check::skip();

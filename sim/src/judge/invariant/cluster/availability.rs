@@ -15,7 +15,7 @@ use super::gap::Gap;
 use super::{ExpiredLeases, is_fast_cluster};
 use crate::judge::Topic;
 use crate::judge::bound::{Bounds, Promise};
-use crate::judge::{Asker, Check, Checker, ClusterEvent, Event, Kind, PropertyDef};
+use crate::judge::{Asker, Check, Checker, Event, Health, Kind, PropertyDef};
 use crate::model::text;
 use crate::scenario::Script;
 
@@ -49,11 +49,8 @@ impl Checker for Availability {
 
     fn on_event(&mut self, event: &Event<'_>) -> Check {
         self.gap.handle_event(event, &self.bounds);
-        Check::skip()
-    }
-
-    fn on_cluster_event(&mut self, now: Duration, event: &ClusterEvent<'_>) -> Check {
-        let ClusterEvent::Health(health) = event else { return Check::skip() };
+        let Kind::Health(health) = event.kind else { return Check::skip() };
+        let now = event.now;
         self.gap.handle_health(now, health);
         let bound = self.bounds.of(Promise::Failover);
         if now < self.gap.began + bound {
@@ -103,6 +100,15 @@ impl Service {
         };
         self.quorum.get(&member).is_some_and(is_settled)
     }
+
+    fn handle_health(&mut self, now: Duration, health: &Health) -> Check {
+        self.gap.handle_health(now, health);
+        health.track_quorum(now, &mut self.quorum);
+        self.suspect.take_if(|(failed, _)| self.gap.began >= *failed);
+        let delay = self.bounds.of(Promise::Propagation);
+        let confirmed = self.suspect.take_if(|(failed, _)| now >= *failed + delay);
+        confirmed.map_or(Check::skip(), |(_, failure)| failure)
+    }
 }
 
 impl Checker for Service {
@@ -115,6 +121,9 @@ impl Checker for Service {
 
     fn on_event(&mut self, event: &Event<'_>) -> Check {
         self.gap.handle_event(event, &self.bounds);
+        if let Kind::Health(health) = event.kind {
+            return self.handle_health(event.now, health);
+        }
         let Some(member) = event.member else { return Check::skip() };
         self.expired.handle_event(event);
         match &event.kind {
@@ -143,15 +152,5 @@ impl Checker for Service {
             _ => {}
         }
         Check::skip()
-    }
-
-    fn on_cluster_event(&mut self, now: Duration, event: &ClusterEvent<'_>) -> Check {
-        let ClusterEvent::Health(health) = event else { return Check::skip() };
-        self.gap.handle_health(now, health);
-        health.track_quorum(now, &mut self.quorum);
-        self.suspect.take_if(|(failed, _)| self.gap.began >= *failed);
-        let delay = self.bounds.of(Promise::Propagation);
-        let confirmed = self.suspect.take_if(|(failed, _)| now >= *failed + delay);
-        confirmed.map_or(Check::skip(), |(_, failure)| failure)
     }
 }

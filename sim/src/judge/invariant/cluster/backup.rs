@@ -3,12 +3,11 @@
 //! keeps all that it had acknowledged: its index, and the state at that index.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use lessor::{LogIndex, Term};
 
 use crate::judge::Topic;
-use crate::judge::{Check, Checker, ClusterEvent, Event, Kind, PropertyDef};
+use crate::judge::{Check, Checker, Event, Kind, PropertyDef};
 use crate::scenario::Script;
 
 #[derive(Default)]
@@ -37,40 +36,31 @@ impl Checker for Backup {
         match event.kind {
             Kind::Proposed(proposal) => {
                 self.uncommitted.insert((proposal.term, proposal.sequence));
+                Check::skip()
             }
             Kind::Committed(entry) => {
                 self.committed = entry.index;
                 if let Some(proposal) = &entry.proposal {
                     self.uncommitted.remove(&(proposal.term, proposal.sequence));
                 }
+                Check::skip()
             }
-            _ => {}
-        }
-        Check::skip()
-    }
-
-    fn on_cluster_event(&mut self, _: Duration, event: &ClusterEvent<'_>) -> Check {
-        match *event {
-            ClusterEvent::RestoreFailed(error) => Check::fail("a restored store", error),
-            ClusterEvent::LeftGroup { applied, persisted, .. } if applied < persisted => {
+            Kind::RestoreFailed(error) => Check::fail("a restored store", error),
+            Kind::LeftGroup { applied, persisted, .. } if applied < persisted => {
                 Check::fail(format_args!("the entries up to {persisted} in the store"), applied)
             }
-            ClusterEvent::LeftGroup { difference: Some(difference), .. }
-                if self.uncommitted.is_empty() =>
-            {
+            Kind::LeftGroup { difference: Some(difference), .. } if self.uncommitted.is_empty() => {
                 Check::fail("the log's state in the store that left", difference)
             }
-            ClusterEvent::LeftGroup { .. } => Check::pass(),
-            ClusterEvent::Restored { expected, persisted, .. } if expected.applied < persisted => {
+            Kind::LeftGroup { .. } => Check::pass(),
+            Kind::Restored { expected, persisted, .. } if expected.applied < persisted => {
                 Check::fail(format_args!("a backup up to {persisted}"), expected.applied)
             }
-            ClusterEvent::Restored { stored, .. } if stored.applied <= self.committed => {
-                Check::fail(
-                    format_args!("a restored index above {}", self.committed),
-                    stored.applied,
-                )
-            }
-            ClusterEvent::Restored { stored, expected, .. } => {
+            Kind::Restored { stored, .. } if stored.applied <= self.committed => Check::fail(
+                format_args!("a restored index above {}", self.committed),
+                stored.applied,
+            ),
+            Kind::Restored { stored, expected, .. } => {
                 match expected.difference(&stored.snapshot) {
                     Some(difference) => {
                         Check::fail("the log's state in the restored store", difference)

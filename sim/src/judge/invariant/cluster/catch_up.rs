@@ -9,7 +9,7 @@ use lessor::{LogIndex, MemberId, MemberInput, Role};
 use super::{entry_bytes, is_fast_cluster};
 use crate::env::raft::Note;
 use crate::judge::Topic;
-use crate::judge::{Check, Checker, ClusterEvent, Event, Kind, PropertyDef};
+use crate::judge::{Check, Checker, Event, Kind, PropertyDef};
 use crate::scenario::Script;
 
 #[derive(Default)]
@@ -44,6 +44,13 @@ impl Checker for CatchUp {
     fn on_event(&mut self, event: &Event<'_>) -> Check {
         match event.kind {
             Kind::Proposed(proposal) => self.proposed_bytes += entry_bytes(Some(proposal)),
+            Kind::Health(health) => {
+                self.max_log_bytes = health.max_log_bytes;
+                if self.connected_since != health.connected_since {
+                    self.connected_since = health.connected_since;
+                    self.installed.clear();
+                }
+            }
             Kind::Committed(entry) => {
                 let offset = self.offsets.values().next_back().unwrap_or(&0)
                     + entry_bytes(entry.proposal.as_ref());
@@ -82,18 +89,6 @@ impl Checker for CatchUp {
                 self.leader.take_if(|(it, _)| it != followed);
             }
             _ => {}
-        }
-        Check::skip()
-    }
-
-    fn on_cluster_event(&mut self, _: Duration, event: &ClusterEvent<'_>) -> Check {
-        if let ClusterEvent::Health(health) = event {
-            self.max_log_bytes = health.max_log_bytes;
-            if std::mem::replace(&mut self.connected_since, health.connected_since)
-                != health.connected_since
-            {
-                self.installed.clear();
-            }
         }
         Check::skip()
     }

@@ -9,7 +9,7 @@ use lessor::MemberId;
 use super::is_fast_cluster;
 use crate::judge::Topic;
 use crate::judge::bound::{Bounds, Promise};
-use crate::judge::{Check, Checker, ClusterEvent, Event, Kind, PropertyDef};
+use crate::judge::{Check, Checker, Event, Health, Kind, PropertyDef};
 use crate::scenario::{Fault, Script};
 
 #[derive(Default)]
@@ -29,6 +29,20 @@ impl Eviction {
     pub(crate) fn new(scenario: &Script) -> Self {
         let bound = Bounds::new(scenario).of(Promise::Settling);
         Self { applies: is_fast_cluster(scenario), bound, ..Self::default() }
+    }
+
+    fn handle_health(&mut self, now: Duration, health: &Health) -> Check {
+        self.is_settled = health.is_settled;
+        self.voters.clone_from(&health.quorum);
+        match self.victim {
+            Some((_, Some(since))) if health.disturbed_at > since => self.victim = None,
+            Some((member, Some(since))) if now > since + self.bound => {
+                return Check::fail("a member that lost its store to end", "one that runs")
+                    .with_member(member);
+            }
+            _ => {}
+        }
+        Check::skip()
     }
 }
 
@@ -66,6 +80,7 @@ impl Checker for Eviction {
             _ => {}
         }
         match event.kind {
+            Kind::Health(health) => return self.handle_health(event.now, health),
             Kind::Ordered { fault: Fault::CopyDisk { member }, .. } => {
                 self.has_current_copy.retain(|other| other != member);
                 if self.is_settled || !self.has_changed_members {
@@ -75,21 +90,6 @@ impl Checker for Eviction {
             Kind::Ordered { fault: Fault::Join { .. } | Fault::Leave { .. }, .. } => {
                 self.has_changed_members = true;
                 self.has_current_copy.clear();
-            }
-            _ => {}
-        }
-        Check::skip()
-    }
-
-    fn on_cluster_event(&mut self, now: Duration, event: &ClusterEvent<'_>) -> Check {
-        let ClusterEvent::Health(health) = event else { return Check::skip() };
-        self.is_settled = health.is_settled;
-        self.voters.clone_from(&health.quorum);
-        match self.victim {
-            Some((_, Some(since))) if health.disturbed_at > since => self.victim = None,
-            Some((member, Some(since))) if now > since + self.bound => {
-                return Check::fail("a member that lost its store to end", "one that runs")
-                    .with_member(member);
             }
             _ => {}
         }

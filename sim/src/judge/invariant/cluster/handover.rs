@@ -9,7 +9,7 @@ use super::is_fast_cluster;
 use crate::env::raft::Note;
 use crate::judge::Topic;
 use crate::judge::bound::{Bounds, Promise};
-use crate::judge::{Check, Checker, ClusterEvent, Event, Kind, PropertyDef};
+use crate::judge::{Check, Checker, Event, Health, Kind, PropertyDef};
 use crate::scenario::{Fault, Script};
 
 #[derive(Default)]
@@ -37,6 +37,19 @@ impl Handover {
             ..Self::default()
         }
     }
+
+    fn handle_health(&mut self, now: Duration, health: &Health) -> Check {
+        self.primary = health.primary.filter(|_| health.is_settled);
+        match self.pending {
+            Some((_, since)) if health.disturbed_at > since => self.pending = None,
+            Some((member, since)) if now > since + self.bound => {
+                return Check::fail(format_args!("a successor within {:?}", self.bound), "none")
+                    .with_member(member);
+            }
+            _ => {}
+        }
+        Check::skip()
+    }
 }
 
 impl Checker for Handover {
@@ -49,6 +62,7 @@ impl Checker for Handover {
 
     fn on_event(&mut self, event: &Event<'_>) -> Check {
         let leaving = match &event.kind {
+            Kind::Health(health) => return self.handle_health(event.now, health),
             Kind::Struck { fault: Fault::Stop { member }, .. } => Some(*member),
             Kind::Input(MemberInput::Request { request: Request::Demote, .. }) => event.member,
             Kind::Log(Note::Elected { .. }) if self.pending.take().is_some() => {
@@ -64,20 +78,6 @@ impl Checker for Handover {
         };
         self.pending =
             leaving.filter(|_| leaving == self.primary).map(|member| (member, event.now));
-        Check::skip()
-    }
-
-    fn on_cluster_event(&mut self, now: Duration, event: &ClusterEvent<'_>) -> Check {
-        let ClusterEvent::Health(health) = event else { return Check::skip() };
-        self.primary = health.primary.filter(|_| health.is_settled);
-        match self.pending {
-            Some((_, since)) if health.disturbed_at > since => self.pending = None,
-            Some((member, since)) if now > since + self.bound => {
-                return Check::fail(format_args!("a successor within {:?}", self.bound), "none")
-                    .with_member(member);
-            }
-            _ => {}
-        }
         Check::skip()
     }
 }

@@ -10,7 +10,7 @@ use lessor::{MemberInput, Request};
 use super::{ExpiredLeases, is_fast_cluster};
 use crate::judge::Topic;
 use crate::judge::bound::{Bounds, Promise};
-use crate::judge::{Check, Checker, ClusterEvent, Event, GuardNews, Kind, PropertyDef};
+use crate::judge::{Check, Checker, Event, GuardNews, Kind, PropertyDef};
 use crate::model::text;
 use crate::scenario::Script;
 
@@ -67,6 +67,12 @@ impl Checker for ResponseTime {
     fn on_event(&mut self, event: &Event<'_>) -> Check {
         self.expired.handle_event(event);
         match event.kind {
+            Kind::Health(health) => {
+                self.is_settled = health.is_settled;
+                if !self.is_settled {
+                    self.waiting.clear();
+                }
+            }
             // A change of the role waits for an election.
             Kind::Sent { request: Request::Promote | Request::Demote, .. } => {}
             Kind::Sent { call, request } if self.is_settled => {
@@ -83,16 +89,6 @@ impl Checker for ResponseTime {
                 return self.handle_step(event.now);
             }
             _ => {}
-        }
-        Check::skip()
-    }
-
-    fn on_cluster_event(&mut self, _: Duration, event: &ClusterEvent<'_>) -> Check {
-        if let ClusterEvent::Health(health) = event {
-            self.is_settled = health.is_settled;
-        }
-        if !self.is_settled {
-            self.waiting.clear();
         }
         Check::skip()
     }

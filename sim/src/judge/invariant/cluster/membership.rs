@@ -2,13 +2,12 @@
 //! only if a majority of the remaining voters was reachable after the request.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use lessor::MemberId;
 
 use crate::env::raft::Note;
 use crate::judge::Topic;
-use crate::judge::{Check, Checker, ClusterEvent, Event, Health, Kind, PropertyDef};
+use crate::judge::{Check, Checker, Event, Health, Kind, PropertyDef};
 use crate::scenario::{Fault, Script};
 
 #[derive(Default)]
@@ -35,6 +34,12 @@ impl Checker for Membership {
     }
 
     fn on_event(&mut self, event: &Event<'_>) -> Check {
+        if let Kind::Health(health) = event.kind {
+            for cut_off in self.removals.values_mut() {
+                cut_off.retain(|member| health.cut_off.contains(member));
+            }
+            self.health.clone_from(health);
+        }
         let Some(member) = event.member else { return Check::skip() };
         match event.kind {
             Kind::Log(Note::Installed { .. }) => drop(self.with_state.insert(member)),
@@ -63,16 +68,6 @@ impl Checker for Membership {
                 );
             }
             _ => {}
-        }
-        Check::skip()
-    }
-
-    fn on_cluster_event(&mut self, _: Duration, event: &ClusterEvent<'_>) -> Check {
-        if let ClusterEvent::Health(health) = event {
-            for cut_off in self.removals.values_mut() {
-                cut_off.retain(|member| health.cut_off.contains(member));
-            }
-            self.health.clone_from(health);
         }
         Check::skip()
     }

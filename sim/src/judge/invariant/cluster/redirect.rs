@@ -8,7 +8,7 @@ use lessor::{MemberId, MemberInput, Role};
 
 use crate::judge::Topic;
 use crate::judge::bound::{Bounds, Promise};
-use crate::judge::{Check, Checker, ClusterEvent, Event, Kind, PropertyDef};
+use crate::judge::{Check, Checker, Event, Kind, PropertyDef};
 use crate::scenario::Script;
 
 #[derive(Default)]
@@ -40,6 +40,18 @@ impl Checker for Redirect {
                 let leader = if let Role::Follower { leader } = role { *leader } else { None };
                 self.known_leaders.insert(member, (leader, event.now));
             }
+            (_, Kind::ForwardReturned { member, leader, sent }) => {
+                let known = self.known_leaders.get(member);
+                let changed = known.filter(|(other, at)| *other != Some(*leader) && at > sent);
+                return match changed.map(|(_, at)| event.now - *at) {
+                    None => Check::skip(),
+                    Some(wait) if wait <= self.bound => Check::pass(),
+                    Some(wait) => Check::fail(
+                        format_args!("a request to return when member {leader} stopped leading"),
+                        format_args!("a wait of {wait:?}"),
+                    ),
+                };
+            }
             // A pause or a crash may come between the role change and the release.
             (Some(member), Kind::Fault { .. } | Kind::Down { .. }) => {
                 self.known_leaders.remove(&member);
@@ -47,23 +59,5 @@ impl Checker for Redirect {
             _ => {}
         }
         Check::skip()
-    }
-
-    fn on_cluster_event(&mut self, now: Duration, event: &ClusterEvent<'_>) -> Check {
-        let ClusterEvent::ForwardReturned { member, leader, sent } = event else {
-            return Check::skip();
-        };
-        match self
-            .known_leaders
-            .get(member)
-            .filter(|(other, at)| *other != Some(*leader) && at > sent)
-        {
-            None => Check::skip(),
-            Some((_, at)) if now - *at <= self.bound => Check::pass(),
-            Some((_, at)) => Check::fail(
-                format_args!("a request to return when member {leader} stopped leading"),
-                format_args!("a wait of {:?}", now - *at),
-            ),
-        }
     }
 }

@@ -2,13 +2,12 @@
 //! what `max_log_bytes` allows. No entry exceeds `max_request_bytes`, and no smaller request is
 //! rejected for its size.
 
-use std::time::Duration;
-
 use lessor::{Command, Error, Request, RequestError};
+use lessor_raft::machine::Stats;
 use postcard::ser_flavors::Size;
 
 use super::{entry_bytes, message_bytes, within};
-use crate::judge::{Check, Checker, ClusterEvent, Event, Kind, PropertyDef, Topic};
+use crate::judge::{Check, Checker, Event, Kind, PropertyDef, Topic};
 use crate::scenario::Script;
 
 #[derive(Default)]
@@ -21,6 +20,28 @@ pub(crate) struct Resources {
 impl Resources {
     pub(crate) fn new(scenario: &Script) -> Self {
         Self { applies: scenario.runs_raft_host(), ..Self::default() }
+    }
+
+    fn check_sample(&self, stats: Stats) -> Check {
+        let message = message_bytes(self.max_log_bytes);
+        within([
+            (
+                "bytes in a message",
+                stats.largest_message,
+                message + self.largest_entry + HEADER_BYTES,
+            ),
+            // A member can hold two windows of 16 messages from its own time as leader, and one from its successor.
+            (
+                "bytes of unsaved entries",
+                stats.unsaved_bytes,
+                48 * message + 4 * (self.largest_entry + HEADER_BYTES),
+            ),
+            (
+                "bytes of applied entries",
+                stats.log_bytes - stats.unapplied_bytes,
+                self.max_log_bytes.saturating_mul(3),
+            ),
+        ])
     }
 }
 
@@ -43,7 +64,15 @@ impl Checker for Resources {
                 "a rejection of its size",
             );
         }
-        let Kind::Proposed(proposal) = event.kind else { return Check::skip() };
+        let proposal = match event.kind {
+            Kind::Proposed(proposal) => proposal,
+            Kind::Sample { stats, .. } => return self.check_sample(stats),
+            Kind::Health(health) => {
+                self.max_log_bytes = health.max_log_bytes;
+                return Check::skip();
+            }
+            _ => return Check::skip(),
+        };
         self.largest_entry = self.largest_entry.max(entry_bytes(Some(proposal)));
         match &proposal.command {
             Command::Attach { items, .. }
@@ -53,32 +82,6 @@ impl Checker for Resources {
             }
             _ => Check::skip(),
         }
-    }
-
-    fn on_cluster_event(&mut self, _: Duration, event: &ClusterEvent<'_>) -> Check {
-        if let ClusterEvent::Health(health) = event {
-            self.max_log_bytes = health.max_log_bytes;
-        }
-        let ClusterEvent::Sample { stats, .. } = *event else { return Check::skip() };
-        let message = message_bytes(self.max_log_bytes);
-        within([
-            (
-                "bytes in a message",
-                stats.largest_message,
-                message + self.largest_entry + HEADER_BYTES,
-            ),
-            // A member can hold two windows of 16 messages from its own time as leader, and one from its successor.
-            (
-                "bytes of unsaved entries",
-                stats.unsaved_bytes,
-                48 * message + 4 * (self.largest_entry + HEADER_BYTES),
-            ),
-            (
-                "bytes of applied entries",
-                stats.log_bytes - stats.unapplied_bytes,
-                self.max_log_bytes.saturating_mul(3),
-            ),
-        ])
     }
 }
 

@@ -1,12 +1,10 @@
 //! L16, stable leader: the leader of a settled cluster does not step down, however slow the followers' disks get.
 //! Renews need no disk, so they continue.
 
-use std::time::Duration;
-
 use super::is_fast_cluster;
 use crate::env::raft::Note;
 use crate::judge::Topic;
-use crate::judge::{Check, Checker, ClusterEvent, Event, Kind, PropertyDef};
+use crate::judge::{Check, Checker, Event, Kind, PropertyDef};
 use crate::scenario::Script;
 
 pub(crate) struct Stability {
@@ -34,13 +32,11 @@ impl Checker for Stability {
             Kind::Log(Note::Deposed { leader, .. }) if self.is_stable => {
                 Check::fail("a healthy leader to stay", "a step-down").with_member(*leader)
             }
+            Kind::Health(health) => {
+                self.is_stable = health.is_stable;
+                if self.is_stable { Check::pass() } else { Check::skip() }
+            }
             _ => Check::skip(),
         }
-    }
-
-    fn on_cluster_event(&mut self, _: Duration, event: &ClusterEvent<'_>) -> Check {
-        let ClusterEvent::Health(health) = event else { return Check::skip() };
-        self.is_stable = health.is_stable;
-        if self.is_stable { Check::pass() } else { Check::skip() }
     }
 }

@@ -12,7 +12,7 @@ use super::is_fast_cluster;
 use crate::env::raft::Note;
 use crate::judge::Topic;
 use crate::judge::bound::{Bounds, Promise};
-use crate::judge::{Check, Checker, ClusterEvent, Disturbance, Event, Health, Kind, PropertyDef};
+use crate::judge::{Check, Checker, Disturbance, Event, Health, Kind, PropertyDef};
 use crate::scenario::{Fault, Script};
 
 #[derive(Default)]
@@ -100,6 +100,7 @@ impl Checker for TruthfulStatus {
     }
 
     fn on_event(&mut self, event: &Event<'_>) -> Check {
+        let now = event.now;
         match (&event.kind, event.member) {
             // A starved member may report its election after its successor has.
             (Kind::Log(Note::Elected { term, .. }), _) => self.term = self.term.max(*term),
@@ -113,35 +114,29 @@ impl Checker for TruthfulStatus {
             (Kind::Ordered { fault: Fault::FailSync { .. } | Fault::FullDisk { .. }, .. }, _) => {
                 self.has_disk_errors = true;
             }
-            _ => {}
-        }
-        Check::skip()
-    }
-
-    fn on_cluster_event(&mut self, now: Duration, event: &ClusterEvent<'_>) -> Check {
-        match *event {
-            ClusterEvent::Health(health) => {
+            (Kind::Health(health), _) => {
                 health.track_quorum(now, &mut self.healthy);
                 let lag = self.bounds.of(Promise::Propagation);
                 while let Some((_, index)) = self.new_commits.pop_front_if(|it| it.0 + lag <= now) {
                     self.old_commit = index;
                 }
                 self.health.clone_from(health);
-                Check::skip()
             }
-            ClusterEvent::Sample { member, status, stats } => {
-                match self.unmet(now, member, status, stats.voters) {
+            (&Kind::Sample { member, status, stats }, _) => {
+                return match self.unmet(now, member, status, stats.voters) {
                     Some(expected) => Check::fail(expected, format_args!("{status:?}")),
                     None => Check::pass(),
-                }
+                };
             }
-            ClusterEvent::Failed { error, remedy, has_lost_its_log: true } => {
+            (&Kind::Remedied { error, remedy, has_lost_its_log: true }, _) => {
                 if remedy == Remedy::Replace || remedy == Remedy::Restart && self.has_disk_errors {
                     return Check::pass();
                 }
-                Check::fail("the remedy Replace for a lost log", format!("{remedy:?} for: {error}"))
+                let actual = format!("{remedy:?} for: {error}");
+                return Check::fail("the remedy Replace for a lost log", actual);
             }
-            _ => Check::skip(),
+            _ => {}
         }
+        Check::skip()
     }
 }

@@ -16,7 +16,7 @@ use super::status::TruthfulStatus;
 use super::{backup, catch_up, handover, membership, redirect, resources, stability, votes};
 use crate::env::packet::{Content, Packet};
 use crate::env::raft::Note;
-use crate::judge::{AdminCall, Asker, Checker, ClusterEvent, Event, Exchange, Health, Kind};
+use crate::judge::{AdminCall, Asker, Checker, Event, Exchange, Health, Kind};
 use crate::model::State;
 use crate::scenario::{Fault, Script};
 
@@ -40,19 +40,12 @@ impl<C: Checker> Run<C> {
         fails::<C>(&self.0.on_event(&Event { now, member: Some(ONE), clock: Instant::ZERO, kind }))
     }
 
-    fn cluster(&mut self, secs: u64, event: &ClusterEvent<'_>) -> bool {
-        fails::<C>(&self.0.on_cluster_event(Duration::from_secs(secs), event))
-    }
-
     fn health(&mut self, secs: u64, health: &Health) -> bool {
-        self.cluster(secs, &ClusterEvent::Health(health))
+        self.event(secs, Kind::Health(health))
     }
 
     fn sample(&mut self, secs: u64, stats: Stats, status: &Status) -> bool {
-        self.cluster(
-            secs,
-            &ClusterEvent::Sample { member: ONE, stats: Stats { voters: 3, ..stats }, status },
-        )
+        self.event(secs, Kind::Sample { member: ONE, stats: Stats { voters: 3, ..stats }, status })
     }
 }
 
@@ -241,8 +234,8 @@ fn next_leader_may_send_a_snapshot_before_it_commits() {
 fn canary_forward_waits_for_old_leader() {
     let mut run = Run::new(redirect::Redirect::new);
     run.event(7, Kind::Input(&MemberInput::Role(Role::Follower { leader: None })));
-    let returned = ClusterEvent::ForwardReturned { member: ONE, leader: TWO, sent: Duration::ZERO };
-    assert!(!run.cluster(7, &returned) && run.cluster(8, &returned));
+    let returned = || Kind::ForwardReturned { member: ONE, leader: TWO, sent: Duration::ZERO };
+    assert!(!run.event(7, returned()) && run.event(8, returned()));
 }
 
 #[test]
@@ -282,10 +275,7 @@ fn canary_restore_repeats_fencing_tokens() {
         let stored = &Stored { applied: LogIndex(applied), ..Stored::default() };
         let expected = &State::default();
         assert_eq!(
-            run.cluster(
-                8,
-                &ClusterEvent::Restored { stored, expected, persisted: LogIndex(persisted) }
-            ),
+            run.event(8, Kind::Restored { stored, expected, persisted: LogIndex(persisted) }),
             is_wrong
         );
     }
@@ -313,7 +303,7 @@ fn canary_wrong_status() {
         assert!(run.sample(7, Stats::default(), &status), "{status:?}");
     }
     let stats = Stats { voters: 4, ..Stats::default() };
-    assert!(run.cluster(7, &ClusterEvent::Sample { member: ONE, stats, status: &status() }));
+    assert!(run.event(7, Kind::Sample { member: ONE, stats, status: &status() }));
 }
 
 #[test]
@@ -329,9 +319,9 @@ fn canary_down_member_reported_responsive() {
 
 #[test]
 fn canary_wrong_remedy() {
-    let failed = |remedy| ClusterEvent::Failed { error: "no log", remedy, has_lost_its_log: true };
+    let failed = |remedy| Kind::Remedied { error: "no log", remedy, has_lost_its_log: true };
     let mut run = Run::new(TruthfulStatus::new);
-    assert!(!run.cluster(7, &failed(Remedy::Replace)) && run.cluster(7, &failed(Remedy::Restart)));
+    assert!(!run.event(7, failed(Remedy::Replace)) && run.event(7, failed(Remedy::Restart)));
 }
 
 #[test]
@@ -345,11 +335,11 @@ fn canary_invalid_admin_call_succeeds() {
     for (call, at, refusal) in refusals {
         let mut run = Run::new(Administration::new);
         let sent = Duration::from_secs(7);
-        let returned = |result| ClusterEvent::AdminReturned { call, at, sent, result };
-        assert!(!run.cluster(7, &returned(Err(refusal))) && run.cluster(7, &returned(Ok(()))));
+        let returned = |result| Kind::AdminReturned { call, at, sent, result };
+        assert!(!run.event(7, returned(Err(refusal))) && run.event(7, returned(Ok(()))));
         // During a fault, only a handshake has a certain result.
         run.health(7, &Health { unimpaired_since: None, ..healthy() });
-        assert_eq!(run.cluster(8, &returned(Ok(()))), refusal.is_none());
+        assert_eq!(run.event(8, returned(Ok(()))), refusal.is_none());
     }
 }
 
@@ -367,9 +357,8 @@ fn canary_membership_change_stalls() {
 #[test]
 fn canary_two_votes_in_term() {
     let mut run = Run::new(votes::Votes::new);
-    let mut vote = |term, candidate| {
-        run.cluster(7, &ClusterEvent::Voted { member: ONE, term: Term(term), candidate })
-    };
+    let mut vote =
+        |term, candidate| run.event(7, Kind::Voted { member: ONE, term: Term(term), candidate });
     assert!(!vote(1, ONE) && !vote(2, TWO) && !vote(2, TWO));
     assert!(vote(2, ONE));
 }
@@ -377,7 +366,7 @@ fn canary_two_votes_in_term() {
 #[test]
 fn canary_restart_loses_vote() {
     let mut run = Run::new(votes::Votes::new);
-    run.cluster(7, &ClusterEvent::Voted { member: ONE, term: Term(1), candidate: TWO });
+    run.event(7, Kind::Voted { member: ONE, term: Term(1), candidate: TWO });
     assert!(run.sample(8, Stats::default(), &status()));
     run.event(9, Kind::Exchanged(Exchange::Empty));
     assert!(!run.sample(10, Stats::default(), &status()));
@@ -416,16 +405,16 @@ fn canary_outdated_store_not_evicted() {
 
 #[test]
 fn canary_detached_store_loses_entries() {
-    let left = |applied, difference| ClusterEvent::LeftGroup {
+    let left = |applied, difference| Kind::LeftGroup {
         applied: LogIndex(applied),
         persisted: LogIndex(5),
         difference,
     };
     let mut run = Run::new(backup::Backup::new);
-    assert!(!run.cluster(8, &left(5, None)) && run.cluster(8, &left(4, None)));
-    assert!(run.cluster(8, &left(5, Some("lease 7 is missing"))));
+    assert!(!run.event(8, left(5, None)) && run.event(8, left(4, None)));
+    assert!(run.event(8, left(5, Some("lease 7 is missing"))));
     run.event(9, Kind::Proposed(entry(6, granted(7, 1_000)).proposal.as_ref().unwrap()));
-    assert!(!run.cluster(9, &left(6, Some("lease 7 is new"))));
+    assert!(!run.event(9, left(6, Some("lease 7 is new"))));
 }
 
 #[test]

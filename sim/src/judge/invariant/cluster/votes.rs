@@ -2,12 +2,11 @@
 //! earlier term than it has voted in.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use lessor::{MemberId, Term};
 
 use crate::judge::Topic;
-use crate::judge::{Check, Checker, ClusterEvent, Event, Kind, PropertyDef};
+use crate::judge::{Check, Checker, Event, Kind, PropertyDef};
 use crate::scenario::{PartName, Script};
 
 #[derive(Default)]
@@ -35,12 +34,8 @@ impl Checker for Votes {
         if let (Kind::Exchanged(_), Some(member)) = (&event.kind, event.member) {
             self.votes.remove(&member);
         }
-        Check::skip()
-    }
-
-    fn on_cluster_event(&mut self, _: Duration, event: &ClusterEvent<'_>) -> Check {
-        match *event {
-            ClusterEvent::Voted { member, term, candidate } => {
+        match event.kind {
+            Kind::Voted { member, term, candidate } => {
                 let last = self.votes.entry(member).or_insert((term, candidate));
                 if last.0 == term && last.1 != candidate {
                     return Check::fail(
@@ -51,7 +46,7 @@ impl Checker for Votes {
                 *last = (term, candidate).max(*last);
                 Check::pass()
             }
-            ClusterEvent::Sample { member, status, .. } => match self.votes.get(&member) {
+            Kind::Sample { member, status, .. } => match self.votes.get(&member) {
                 Some((term, _)) if status.term < *term => Check::fail(
                     format_args!("the term {term} of its last vote"),
                     format_args!("term {}", status.term),

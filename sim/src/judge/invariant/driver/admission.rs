@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use lessor::{MemberId, Request, Ticket};
 
-use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, Property, Scene};
+use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, PropertyDef, Scene};
 use crate::judge::waiting::{Waiting, is_renew};
 
 #[derive(Debug, Default)]
@@ -53,16 +53,16 @@ impl FactCheck for Admission {
             Fact::Came { ticket, request } => {
                 queue.waiting.admit(request);
                 if is_renew(request) {
-                    return checks.pass(&[Property::S9e]);
+                    return checks.pass(&[PropertyDef::S9e]);
                 }
                 queue.admitted.insert(*ticket);
                 let taken = queue.admitted.len();
                 let permits = permits(scene);
                 if scene.has_queue && taken > permits {
                     let what = format!("expected at most {permits} admitted requests, got {taken}");
-                    return Err(Finding::new(Property::S9e, what).about(request.lease()));
+                    return Err(Finding::new(PropertyDef::S9e, what).about(request.lease()));
                 }
-                return checks.pass(&[Property::S9e]);
+                return checks.pass(&[PropertyDef::S9e]);
             }
             Fact::Forgot { ticket } | Fact::Told { ticket, .. } => {
                 let crowded = queue.admitted.len() + queue.waiting.len() > permits(scene);
@@ -83,7 +83,7 @@ impl FactCheck for Admission {
                     let what = format!(
                         "expected {request} first after {waits:?}, but a timer overtook it"
                     );
-                    return Err(Finding::new(Property::S9e, what).about(request.lease()));
+                    return Err(Finding::new(PropertyDef::S9e, what).about(request.lease()));
                 }
             }
             Fact::Opened { .. } | Fact::Replaced => *queue = Queue::default(),
@@ -103,7 +103,7 @@ impl FactCheck for Admission {
                         )
                     };
                     let lease = request.lease();
-                    return Err(Finding::new(Property::S9e, what).about(lease));
+                    return Err(Finding::new(PropertyDef::S9e, what).about(lease));
                 }
             }
             _ => {}
@@ -167,14 +167,14 @@ mod tests {
         history.holds(Fact::Timer { idle: false });
         history.at(1_002);
         let overtaken = history.check(Fact::Timer { idle: false });
-        assert_eq!(overtaken.map_err(|broken| broken.property), Err(Property::S9e));
+        assert_eq!(overtaken.map_err(|broken| broken.property), Err(PropertyDef::S9e));
     }
 
     #[test]
     fn canary_full_queue_admits_request() {
         assert_eq!(crowded().verdict_at(60_000), None);
         let taken = crowded().check(Fact::Came { ticket: Ticket(2), request: &lookup(8) });
-        assert_eq!(taken.map_err(|broken| broken.property), Err(Property::S9e));
+        assert_eq!(taken.map_err(|broken| broken.property), Err(PropertyDef::S9e));
     }
 
     #[test]
@@ -182,7 +182,7 @@ mod tests {
         let mut history = crowded();
         history.holds(Fact::Sent { call: 2, request: &renew(7) });
         assert_eq!(history.verdict_at(1_100), None);
-        assert_eq!(history.verdict_at(1_101), Some(Property::S9e));
+        assert_eq!(history.verdict_at(1_101), Some(PropertyDef::S9e));
         history.holds(Fact::Came { ticket: Ticket(2), request: &renew(7) });
         assert_eq!(history.verdict_at(60_000), None);
     }
@@ -191,7 +191,7 @@ mod tests {
     fn canary_cancelled_request_keeps_permit() {
         let mut history = crowded();
         history.holds(Fact::Forgot { ticket: Ticket(1) });
-        assert_eq!(history.verdict_at(1_101), Some(Property::S9e));
+        assert_eq!(history.verdict_at(1_101), Some(PropertyDef::S9e));
     }
 
     #[test]
@@ -205,7 +205,7 @@ mod tests {
         history.at(2_000);
         history.holds(Fact::Forgot { ticket: Ticket(2) });
         assert_eq!(history.verdict_at(2_100), None);
-        assert_eq!(history.verdict_at(2_101), Some(Property::S9e));
+        assert_eq!(history.verdict_at(2_101), Some(PropertyDef::S9e));
     }
 
     #[test]

@@ -5,7 +5,7 @@
 use twox_hash::XxHash3_128;
 
 use crate::env::disk::DiskFailures;
-use crate::judge::{Finding, Property, PropertyDef};
+use crate::judge::{Finding, PropertyDef};
 
 pub(crate) const SPURIOUS_EXIT: PropertyDef = PropertyDef::safety("S43", "no spurious exit");
 
@@ -26,7 +26,7 @@ impl Exit<'_> {
         if self.uses_store && self.is_starting {
             return Err(unrecoverable(self.error));
         }
-        let property = if self.uses_store { Property::S4.into() } else { SPURIOUS_EXIT };
+        let property = if self.uses_store { PropertyDef::S4 } else { SPURIOUS_EXIT };
         let message = format!("the member failed on a healthy disk: {}", self.error);
         Err(Finding::new(property, message))
     }
@@ -45,7 +45,7 @@ impl Exit<'_> {
 
 pub(crate) fn unrecoverable(error: &str) -> Finding {
     let message = format!("the member cannot recover from its intact disk: {error}");
-    Finding::new(Property::S4b, message)
+    Finding::new(PropertyDef::S4b, message)
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 
 use lessor::{Request, RequestError};
 
-use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, Property, Scene};
+use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, PropertyDef, Scene};
 
 #[derive(Debug, Default)]
 pub(crate) struct Forwarding;
@@ -26,9 +26,9 @@ impl FactCheck for Forwarding {
             Err(RequestError::NotPrimary { leader: Some(leader) }) if !taken => {
                 let what =
                     format!("expected {request} to go to leader {leader}, but it was rejected");
-                Err(Finding::new(Property::S22, what).about(request.lease()))
+                Err(Finding::new(PropertyDef::S22, what).about(request.lease()))
             }
-            _ if *taken => checks.pass(&[Property::S22]),
+            _ if *taken => checks.pass(&[PropertyDef::S22]),
             _ => Ok(()),
         }
     }
@@ -54,7 +54,7 @@ mod tests {
         };
         assert_eq!(see(true, served), Ok(Checked::Holds));
         assert_eq!(see(true, refused), Ok(Checked::Holds));
-        assert_eq!(see(false, refused), Err(Property::S22));
+        assert_eq!(see(false, refused), Err(PropertyDef::S22));
         let leaderless = &Err(RequestError::NotPrimary { leader: None });
         assert_eq!(see(false, leaderless), Ok(Checked::Skipped));
     }

@@ -1,6 +1,6 @@
 //! S9, single response: no request gets two responses, and a graceful stop responds to all.
 
-use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, Property, Scene};
+use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, PropertyDef, Scene};
 
 #[derive(Debug, Default)]
 pub(crate) struct SingleResponse;
@@ -16,7 +16,7 @@ impl FactCheck for SingleResponse {
     ) -> Result<(), Finding> {
         match fact {
             Fact::Told { ticket, asked: false, .. } => Err(Finding::new(
-                Property::S9,
+                PropertyDef::S9,
                 format!("expected one response to request {}, got two", ticket.0),
             )),
             Fact::Stopped { unanswered: Some((ticket, request)) } => {
@@ -25,10 +25,10 @@ impl FactCheck for SingleResponse {
                          none",
                     ticket.0
                 );
-                Err(Finding::new(Property::S9, what).about(request.lease()))
+                Err(Finding::new(PropertyDef::S9, what).about(request.lease()))
             }
             Fact::Told { asked: true, .. } | Fact::Stopped { unanswered: None } => {
-                checks.pass(&[Property::S9])
+                checks.pass(&[PropertyDef::S9])
             }
             _ => Ok(()),
         }
@@ -49,7 +49,10 @@ mod tests {
         let durable = LogIndex(0);
         let acknowledged = |asked| Fact::Told { ticket, asked, speaks_of: durable, durable };
         assert_eq!(history.check(acknowledged(true)), Ok(Checked::Holds));
-        assert_eq!(history.check(acknowledged(false)).map_err(|b| b.property), Err(Property::S9));
+        assert_eq!(
+            history.check(acknowledged(false)).map_err(|b| b.property),
+            Err(PropertyDef::S9)
+        );
     }
 
     #[test]
@@ -58,6 +61,6 @@ mod tests {
         history.holds(Fact::Stopped { unanswered: None });
         let dropped = history.check(Fact::Stopped { unanswered: Some((Ticket(1), &renew(7))) });
         let dropped = dropped.expect_err("it was taken");
-        assert_eq!((dropped.property, dropped.lease), (Property::S9, LeaseId::new(7)));
+        assert_eq!((dropped.property, dropped.lease), (PropertyDef::S9, LeaseId::new(7)));
     }
 }

@@ -9,7 +9,7 @@ use lessor::driver::Missed;
 use lessor::{ExpiredBatch, MemberId};
 
 use crate::judge::invariant::backpressure::Backpressure;
-use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, Property, Scene};
+use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, PropertyDef, Scene};
 
 #[derive(Debug, Default)]
 pub(crate) struct Subscription {
@@ -83,9 +83,9 @@ impl FactCheck for Subscription {
                     let what = format!(
                         "expected the next batch in the stream, got {received} out of order"
                     );
-                    return Err(Finding::new(Property::S19, what));
+                    return Err(Finding::new(PropertyDef::S19, what));
                 }
-                return checks.pass(&[Property::S19]);
+                return checks.pass(&[PropertyDef::S19]);
             }
             _ => {}
         }
@@ -106,24 +106,24 @@ impl FactCheck for Subscription {
                     let what =
                         "expected backpressure to end with idle subscribers, but it persists"
                             .to_owned();
-                    return Err(Finding::new(Property::S19, what));
+                    return Err(Finding::new(PropertyDef::S19, what));
                 }
             }
             Fact::Expired { .. } if self.held.timed_out(scene) => {
                 self.timed_out.insert(scene.member);
             }
             Fact::Missed if self.timed_out.contains(&scene.member) => {
-                return checks.pass(&[Property::S19]);
+                return checks.pass(&[PropertyDef::S19]);
             }
             Fact::Missed => {
                 let what = "expected backpressure until the timeout, but a subscriber missed \
                      batches"
                     .to_owned();
-                return Err(Finding::new(Property::S19, what));
+                return Err(Finding::new(PropertyDef::S19, what));
             }
             Fact::StreamEnded => {
                 let what = "expected a subscription to last as long as the engine, but it ended";
-                return Err(Finding::new(Property::S19, what.to_owned()));
+                return Err(Finding::new(PropertyDef::S19, what.to_owned()));
             }
             _ => {}
         }
@@ -139,7 +139,7 @@ mod tests {
     use lessor::{Digest, ExpiredBatch, LogIndex};
 
     use super::*;
-    use crate::judge::Broken;
+    use crate::judge::invariant::harness::Broken;
     use crate::judge::invariant::harness::{Checked, History, lease};
 
     /// A subscriber's buffer is full from 1 s on. A lease expires `after` ms later than 10 ms before the subscriber
@@ -162,7 +162,7 @@ mod tests {
 
     #[test]
     fn canary_batch_missed_before_timeout() {
-        assert_eq!(missed(9).unwrap_err().property, Property::S19);
+        assert_eq!(missed(9).unwrap_err().property, PropertyDef::S19);
     }
 
     #[test]
@@ -179,13 +179,13 @@ mod tests {
         assert!(stands_after(1_000, &[]).is_ok());
         assert!(stands_after(9_000, &[false]).is_ok());
         assert!(stands_after(9_000, &[true]).is_ok(), "another subscriber is full");
-        assert_eq!(stands_after(1_001, &[]).unwrap_err().property, Property::S19);
+        assert_eq!(stands_after(1_001, &[]).unwrap_err().property, PropertyDef::S19);
     }
 
     #[test]
     fn canary_stream_ends_early() {
         let mut history = History::<Subscription>::default();
-        assert_eq!(history.check(Fact::StreamEnded).unwrap_err().property, Property::S19);
+        assert_eq!(history.check(Fact::StreamEnded).unwrap_err().property, PropertyDef::S19);
     }
 
     #[test]
@@ -218,6 +218,6 @@ mod tests {
     #[test]
     fn canary_missed_without_backpressure() {
         let mut history = History::<Subscription>::default();
-        assert_eq!(history.check(Fact::Missed).unwrap_err().property, Property::S19);
+        assert_eq!(history.check(Fact::Missed).unwrap_err().property, PropertyDef::S19);
     }
 }

@@ -3,7 +3,7 @@
 
 use super::earliest::Earliest;
 use crate::judge::Subject;
-use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, Property, Scene};
+use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, PropertyDef, Scene};
 
 #[derive(Debug, Default)]
 pub(crate) struct EarlyExpiry {
@@ -30,12 +30,12 @@ impl FactCheck for EarlyExpiry {
             {
                 let early = bound.deadline.saturating_since(scene.latest);
                 let what = format!("expected lease {id} to last another {early:?}, but it expired");
-                return Err(Finding::new(Property::S1, what)
+                return Err(Finding::new(PropertyDef::S1, what)
                     .about(*id)
                     .with([Subject::Event(bound.set_at)]));
             }
         }
-        checks.pass(&[Property::S1])
+        checks.pass(&[PropertyDef::S1])
     }
 }
 
@@ -49,7 +49,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::judge::Broken;
+    use crate::judge::invariant::harness::Broken;
 
     fn primary() -> History<EarlyExpiry> {
         let mut history = History::<EarlyExpiry>::default();
@@ -73,7 +73,7 @@ mod tests {
     #[test]
     fn canary_promotion_omits_extension() {
         let broken = expired(&mut primary(), 11_999).expect_err("it is early");
-        assert_eq!(broken.property, Property::S1);
+        assert_eq!(broken.property, PropertyDef::S1);
     }
 
     #[test]
@@ -89,7 +89,7 @@ mod tests {
             came: Duration::ZERO,
             response: &response,
         });
-        assert_eq!(expired(&mut history, 14_999).map_err(|b| b.property), Err(Property::S1));
+        assert_eq!(expired(&mut history, 14_999).map_err(|b| b.property), Err(PropertyDef::S1));
         assert_eq!(expired(&mut history, 15_000), Ok(Checked::Holds));
     }
 
@@ -108,7 +108,7 @@ mod tests {
         let mut history = History::<EarlyExpiry>::default();
         history.holds(promoted());
         history.log(1, granted(7, 10_000));
-        assert_eq!(expired(&mut history, 9_999).map_err(|b| b.property), Err(Property::S1));
+        assert_eq!(expired(&mut history, 9_999).map_err(|b| b.property), Err(PropertyDef::S1));
         assert_eq!(expired(&mut history, 10_000), Ok(Checked::Holds));
     }
 
@@ -131,7 +131,7 @@ mod tests {
             came: Duration::ZERO,
             response: &response,
         });
-        assert_eq!(expired(&mut history, 999).map_err(|b| b.property), Err(Property::S1));
+        assert_eq!(expired(&mut history, 999).map_err(|b| b.property), Err(PropertyDef::S1));
         assert_eq!(expired(&mut history, 1_000), Ok(Checked::Holds));
     }
 
@@ -140,6 +140,6 @@ mod tests {
         let mut history = primary();
         history.at(6_000);
         history.holds(Fact::Promoted { again: true, barrier: LogIndex(0) });
-        assert_eq!(expired(&mut history, 16_999).map_err(|b| b.property), Err(Property::S1));
+        assert_eq!(expired(&mut history, 16_999).map_err(|b| b.property), Err(PropertyDef::S1));
     }
 }

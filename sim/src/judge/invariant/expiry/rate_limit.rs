@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use lessor::{Instant, MemberId};
 
-use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, Property, Scene};
+use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, PropertyDef, Scene};
 
 /// Each primary's batches of the last second.
 #[derive(Debug, Default)]
@@ -44,9 +44,9 @@ impl FactCheck for RateLimit {
                 let most = scene.config.revoke_rate.get() as usize;
                 if count > most {
                     let what = format!("expected at most {most} expiries in a second, got {count}");
-                    return Err(Finding::new(Property::S10, what));
+                    return Err(Finding::new(PropertyDef::S10, what));
                 }
-                return checks.pass(&[Property::S10]);
+                return checks.pass(&[PropertyDef::S10]);
             }
             _ => {}
         }
@@ -59,7 +59,7 @@ mod tests {
     use lessor::ExpiredBatch;
 
     use super::*;
-    use crate::judge::Broken;
+    use crate::judge::invariant::harness::Broken;
     use crate::judge::invariant::harness::{Checked, History, lease};
 
     fn expire(history: &mut History<RateLimit>, at: u64, count: i64) -> Result<Checked, Broken> {
@@ -73,7 +73,7 @@ mod tests {
         let mut history = History::<RateLimit>::default();
         assert_eq!(expire(&mut history, 1_000, 500), Ok(Checked::Holds));
         assert_eq!(expire(&mut history, 1_500, 500), Ok(Checked::Holds));
-        assert_eq!(expire(&mut history, 1_999, 1).map_err(|b| b.property), Err(Property::S10));
+        assert_eq!(expire(&mut history, 1_999, 1).map_err(|b| b.property), Err(PropertyDef::S10));
     }
 
     #[test]

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use lessor::{Error, Instant, LeaseId, MemberId, Request, RequestError, Term, Ticket};
 
 use super::earliest::Earliest;
-use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, Property, Scene};
+use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, PropertyDef, Scene};
 
 /// Each primary's timely, undecided renews.
 #[derive(Debug, Default)]
@@ -78,9 +78,9 @@ impl FactCheck for RenewRace {
                 if refused && !self.is_revoked_by_another(scene.member, id) {
                     let what =
                         format!("expected a timely renew of lease {id} to succeed, but it is gone");
-                    return Err(Finding::new(Property::S1d, what).about(id));
+                    return Err(Finding::new(PropertyDef::S1d, what).about(id));
                 }
-                return checks.pass(&[Property::S1d]);
+                return checks.pass(&[PropertyDef::S1d]);
             }
             Fact::Demoted => {
                 self.pending.retain(|(member, _), _| *member != scene.member);
@@ -98,11 +98,11 @@ impl FactCheck for RenewRace {
                             "expected lease {id} to await a renew of {since:.3?} ago, but it \
                              expired"
                         );
-                        return Err(Finding::new(Property::S1d, what).about(*id));
+                        return Err(Finding::new(PropertyDef::S1d, what).about(*id));
                     }
                     self.expiring.insert((scene.member, *id));
                 }
-                return checks.pass(&[Property::S1d]);
+                return checks.pass(&[PropertyDef::S1d]);
             }
             _ => {}
         }
@@ -159,14 +159,14 @@ mod tests {
         history
     }
 
-    fn expires_at(history: &mut History<RenewRace>, at: u64) -> Result<Checked, Property> {
+    fn expires_at(history: &mut History<RenewRace>, at: u64) -> Result<Checked, PropertyDef> {
         history.at(at);
         history.check(Fact::Expired { batch: &batch(&[7]) }).map_err(|broken| broken.property)
     }
 
     #[test]
     fn canary_expiry_overtakes_renew() {
-        assert_eq!(expires_at(&mut renewed_at(9_999), 10_000), Err(Property::S1d));
+        assert_eq!(expires_at(&mut renewed_at(9_999), 10_000), Err(PropertyDef::S1d));
         assert_eq!(expires_at(&mut renewed_at(10_000), 10_000), Ok(Checked::Holds));
     }
 
@@ -185,14 +185,14 @@ mod tests {
             history.holds(Fact::Came { ticket: TICKET, request: &renew(7) });
             expires_at(&mut history, 10_600)
         };
-        assert_eq!(taken_late(false), Err(Property::S1d));
+        assert_eq!(taken_late(false), Err(PropertyDef::S1d));
         assert_eq!(taken_late(true), Ok(Checked::Holds));
     }
 
     #[test]
     fn renew_defers_expiry_until_timeout() {
         // The request timeout is seven seconds.
-        assert_eq!(expires_at(&mut renewed_at(9_000), 15_999), Err(Property::S1d));
+        assert_eq!(expires_at(&mut renewed_at(9_000), 15_999), Err(PropertyDef::S1d));
         assert_eq!(expires_at(&mut renewed_at(9_000), 16_000), Ok(Checked::Holds));
     }
 
@@ -219,7 +219,7 @@ mod tests {
     #[test]
     fn canary_timely_renew_not_found() {
         let answer = Err(RequestError::Refused(Error::LeaseNotFound));
-        for (is_revoked, verdict) in [(true, Ok(Checked::Holds)), (false, Err(Property::S1d))] {
+        for (is_revoked, verdict) in [(true, Ok(Checked::Holds)), (false, Err(PropertyDef::S1d))] {
             let mut history = renewed_at(9_000);
             if is_revoked {
                 history.holds(Fact::Asked { request: &Request::Revoke { id: lease(7) } });
@@ -234,7 +234,8 @@ mod tests {
     fn only_a_later_term_may_revoke_despite_a_renew() {
         let answer = Err(RequestError::Refused(Error::LeaseNotFound));
         // The revoke is an entry of term 1.
-        for (own, verdict) in [(0, None), (1, Some(Property::S1d)), (2, Some(Property::S1d))] {
+        for (own, verdict) in [(0, None), (1, Some(PropertyDef::S1d)), (2, Some(PropertyDef::S1d))]
+        {
             let mut history = renewed_at(9_000);
             history.holds(Fact::Leads { term: Term(own) });
             history.log(2, revoked(7));

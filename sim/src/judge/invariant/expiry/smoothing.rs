@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use lessor::MemberId;
 
-use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, Property, Scene, left};
+use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, PropertyDef, Scene, left};
 
 /// The members that were just promoted.
 #[derive(Debug, Default)]
@@ -65,9 +65,9 @@ impl FactCheck for Smoothing {
             } else {
                 continue;
             };
-            return Err(Finding::new(Property::S1a, what).about(*id));
+            return Err(Finding::new(PropertyDef::S1a, what).about(*id));
         }
-        checks.pass(&[Property::S1a])
+        checks.pass(&[PropertyDef::S1a])
     }
 }
 
@@ -87,7 +87,7 @@ mod tests {
         Some(Instant::from_millis(millis).saturating_add(Config::default().extend))
     }
 
-    fn promoted_with(dues: &[u64]) -> Result<Checked, Property> {
+    fn promoted_with(dues: &[u64]) -> Result<Checked, PropertyDef> {
         let mut history = History::<Smoothing>::default();
         history.log(1, granted(1, 10_000));
         history.log(2, granted(2, 11_000));
@@ -102,8 +102,8 @@ mod tests {
     #[test]
     fn canary_promotion_moves_deadline() {
         assert_eq!(promoted_with(&[10_000, 11_000]), Ok(Checked::Holds));
-        assert_eq!(promoted_with(&[9_999, 11_000]), Err(Property::S1a));
-        assert_eq!(promoted_with(&[10_000, 11_001]), Err(Property::S1a));
+        assert_eq!(promoted_with(&[9_999, 11_000]), Err(PropertyDef::S1a));
+        assert_eq!(promoted_with(&[10_000, 11_001]), Err(PropertyDef::S1a));
     }
 
     /// 1,000 leases are due one millisecond apart from 10 s on. The first 750 keep their deadlines, and the others move
@@ -111,12 +111,12 @@ mod tests {
     #[test]
     fn canary_wrong_smoothing_of_pile_up() {
         type Mutation = fn(&mut Vec<u64>);
-        let mutations: [(Mutation, Result<Checked, Property>); 5] = [
+        let mutations: [(Mutation, Result<Checked, PropertyDef>); 5] = [
             (|_| {}, Ok(Checked::Holds)),
-            (|dues| dues.swap(3, 4), Err(Property::S1a)),
-            (|dues| dues.swap(803, 804), Err(Property::S1a)),
-            (|dues| dues[750] -= 1, Err(Property::S1a)),
-            (|dues| dues[999] += 1, Err(Property::S1a)),
+            (|dues| dues.swap(3, 4), Err(PropertyDef::S1a)),
+            (|dues| dues.swap(803, 804), Err(PropertyDef::S1a)),
+            (|dues| dues[750] -= 1, Err(PropertyDef::S1a)),
+            (|dues| dues[999] += 1, Err(PropertyDef::S1a)),
         ];
         for (mutate, verdict) in mutations {
             let mut history = History::<Smoothing>::default();

@@ -6,9 +6,7 @@ use std::time::Duration;
 use lessor::{Entry, LeaseId};
 
 use self::calls::{Active, Calls};
-use crate::judge::{
-    Check, Checker, ClusterEvent, Event, Fact, Kind, PropertyDef, RecipeEvent, Scene,
-};
+use crate::judge::{Check, Checker, Event, Fact, Kind, PropertyDef, RecipeEvent, Scene};
 use crate::model::recipe::Outcome;
 use crate::model::{Applied, State};
 use crate::scenario::Script;
@@ -74,21 +72,7 @@ impl<R: Rule> Checker for Recipe<R> {
                 self.on_agreed(event.now, entry, &state.apply(entry));
             }
         }
-        Check::skip()
-    }
-
-    fn on_fact(&mut self, scene: &Scene<'_>, fact: &Fact<'_>) -> Check {
-        self.rule.on_fact(&self.calls, scene, fact);
-        // `Kind::Committed` would be too early: a crash can still remove that entry from a local log.
-        if let Fact::Agreed { entry, applied } = fact {
-            self.on_agreed(scene.now, entry, applied);
-        }
-        Check::skip()
-    }
-
-    fn on_cluster_event(&mut self, now: Duration, event: &ClusterEvent<'_>) -> Check {
-        let ClusterEvent::Recipe(client, event) = *event else { return Check::skip() };
-        self.calls.now = now;
+        let Kind::Recipe(client, event) = event.kind else { return Check::skip() };
         let check = match *event {
             RecipeEvent::Returned(id, outcome, elapsed) => match self.calls.returns(id, elapsed) {
                 Some(call) => self.rule.on_result(&self.calls, &call, outcome),
@@ -99,6 +83,15 @@ impl<R: Rule> Checker for Recipe<R> {
         };
         self.calls.update(client, event);
         check
+    }
+
+    fn on_fact(&mut self, scene: &Scene<'_>, fact: &Fact<'_>) -> Check {
+        self.rule.on_fact(&self.calls, scene, fact);
+        // `Kind::Committed` would be too early: a crash can still remove that entry from a local log.
+        if let Fact::Agreed { entry, applied } = fact {
+            self.on_agreed(scene.now, entry, applied);
+        }
+        Check::skip()
     }
 }
 

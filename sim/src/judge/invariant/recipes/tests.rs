@@ -42,7 +42,9 @@ impl<R: Rule> Run<R> {
     fn report(&mut self, client: i64, event: &RecipeEvent<'_>) -> bool {
         let now = Duration::from_secs(self.state.applied.0);
         let client = format!("app-{client}");
-        let check = self.checker.on_cluster_event(now, &ClusterEvent::Recipe(&client, event));
+        let kind = Kind::Recipe(&client, event);
+        let check =
+            self.checker.on_event(&Event { now, member: None, clock: lessor::Instant::ZERO, kind });
         self.message = format!("{check:?}");
         fails::<Recipe<R>>(&check)
     }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use lessor::{Digest, Entry, LogIndex, MemberId, Term};
 
 use crate::judge::Subject;
-use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, Property, Scene};
+use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, PropertyDef, Scene};
 
 /// The first value seen at each index and term.
 #[derive(Debug, Default)]
@@ -32,54 +32,54 @@ impl FactCheck for Agreement {
             Fact::Applied { entry, .. } => {
                 let first = self.entries.entry(entry.index).or_insert_with(|| (*entry).clone());
                 if first == *entry {
-                    return checks.pass(&[Property::S5]);
+                    return checks.pass(&[PropertyDef::S5]);
                 }
                 let what = format!(
                     "expected all members to apply the same entry {}, but it differs",
                     entry.index
                 );
-                Err(Finding::new(Property::S5, what).with([Subject::Entry(entry.index)]))
+                Err(Finding::new(PropertyDef::S5, what).with([Subject::Entry(entry.index)]))
             }
             Fact::Stands { applied, digest } => {
                 let &mut (member, first) =
                     self.digests.entry(*applied).or_insert((scene.member, *digest));
                 if first == *digest {
-                    return checks.pass(&[Property::S5]);
+                    return checks.pass(&[PropertyDef::S5]);
                 }
                 let what = format!(
                     "expected member {member}'s digest {first} at index {applied}, got \
                          {digest}"
                 );
                 let compared = [Subject::Member(member), Subject::Entry(*applied)];
-                Err(Finding::new(Property::S5, what).with(compared))
+                Err(Finding::new(PropertyDef::S5, what).with(compared))
             }
             Fact::Elected { term, leader } => {
                 if let Some(past) = self.past.take().filter(|past| past >= term) {
                     let what =
                         format!("expected a term above {past} after the restart, got {term}");
-                    return Err(Finding::new(Property::S5, what).of(*leader));
+                    return Err(Finding::new(PropertyDef::S5, what).of(*leader));
                 }
                 let first = *self.leaders.entry(*term).or_insert(*leader);
                 if first == *leader {
-                    return checks.pass(&[Property::S5]);
+                    return checks.pass(&[PropertyDef::S5]);
                 }
                 let what =
                     format!("expected one leader in term {term}, got members {first} and {leader}");
-                Err(Finding::new(Property::S5, what).of(*leader).with([Subject::Member(first)]))
+                Err(Finding::new(PropertyDef::S5, what).of(*leader).with([Subject::Member(first)]))
             }
             Fact::Handed { entry, agreed } => match agreed {
-                Some(agreed) if agreed == entry => checks.pass(&[Property::S5]),
+                Some(agreed) if agreed == entry => checks.pass(&[PropertyDef::S5]),
                 Some(_) => {
                     let what = format!(
                         "expected the committed entry {}, got a different one",
                         entry.index
                     );
-                    Err(Finding::new(Property::S5, what))
+                    Err(Finding::new(PropertyDef::S5, what))
                 }
                 None => {
                     let what =
                         format!("expected consecutive entries, got {} after a gap", entry.index);
-                    Err(Finding::new(Property::S5, what))
+                    Err(Finding::new(PropertyDef::S5, what))
                 }
             },
             Fact::Vanished { after } => {
@@ -106,7 +106,7 @@ pub(crate) fn check_barrier(
     let what = format!(
         "expected the leader of term {term} to have the committed entry {index}, got barrier {barrier}"
     );
-    Err(Finding::new(Property::S5, what).with([Subject::Entry(*index)]))
+    Err(Finding::new(PropertyDef::S5, what).with([Subject::Entry(*index)]))
 }
 
 #[cfg(test)]
@@ -124,7 +124,7 @@ mod tests {
         assert_eq!(history.check(stands(1)), Ok(Checked::Holds));
         history.on(2);
         assert_eq!(history.check(stands(1)), Ok(Checked::Holds));
-        assert_eq!(history.check(stands(2)).map_err(|b| b.property), Err(Property::S5));
+        assert_eq!(history.check(stands(2)).map_err(|b| b.property), Err(PropertyDef::S5));
     }
 
     #[test]
@@ -149,7 +149,7 @@ mod tests {
         let elected = |leader| Fact::Elected { term: Term(3), leader: MemberId(leader) };
         assert_eq!(history.check(elected(1)), Ok(Checked::Holds));
         assert_eq!(history.check(elected(1)), Ok(Checked::Holds));
-        assert_eq!(history.check(elected(2)).map_err(|b| b.property), Err(Property::S5));
+        assert_eq!(history.check(elected(2)).map_err(|b| b.property), Err(PropertyDef::S5));
     }
 
     #[test]
@@ -160,7 +160,7 @@ mod tests {
         let handed = |agreed| Fact::Handed { entry: one, agreed };
         assert_eq!(history.check(handed(Some(one))), Ok(Checked::Holds));
         for agreed in [Some(other), None] {
-            assert_eq!(history.check(handed(agreed)).map_err(|b| b.property), Err(Property::S5));
+            assert_eq!(history.check(handed(agreed)).map_err(|b| b.property), Err(PropertyDef::S5));
         }
     }
 
@@ -172,6 +172,6 @@ mod tests {
         let other = entry(1, granted(8, 10_000));
         history.holds(Fact::Applied { entry: &one, applied: &applied });
         let other = Fact::Applied { entry: &other, applied: &applied };
-        assert_eq!(history.check(other).map_err(|b| b.property), Err(Property::S5));
+        assert_eq!(history.check(other).map_err(|b| b.property), Err(PropertyDef::S5));
     }
 }

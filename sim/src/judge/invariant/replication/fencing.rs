@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use lessor::Term;
 
 use crate::judge::Subject;
-use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, Property, Scene};
+use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, PropertyDef, Scene};
 
 /// The last term, and what was committed in it.
 #[derive(Debug, Default)]
@@ -32,7 +32,7 @@ impl FactCheck for Fencing {
             let last = self.term;
             let what =
                 format!("expected term {last} or later for entry {}, got {term}", entry.index);
-            return Err(Finding::new(Property::S11, what).with([Subject::Entry(entry.index)]));
+            return Err(Finding::new(PropertyDef::S11, what).with([Subject::Entry(entry.index)]));
         }
         if entry.term > self.term {
             self.sequences.clear();
@@ -43,16 +43,16 @@ impl FactCheck for Fencing {
             let from = proposal.term;
             let to = entry.term;
             let what = format!("expected a proposal to commit in its term {from}, got term {to}");
-            return Err(Finding::new(Property::S11, what).with([Subject::Entry(entry.index)]));
+            return Err(Finding::new(PropertyDef::S11, what).with([Subject::Entry(entry.index)]));
         }
         if !self.sequences.insert(proposal.sequence) {
             let what = format!(
                 "expected proposal {} of term {} once, got it twice",
                 proposal.sequence, self.term
             );
-            return Err(Finding::new(Property::S7a, what).with([Subject::Entry(entry.index)]));
+            return Err(Finding::new(PropertyDef::S7a, what).with([Subject::Entry(entry.index)]));
         }
-        checks.pass(&[Property::S11, Property::S7a])
+        checks.pass(&[PropertyDef::S11, PropertyDef::S7a])
     }
 }
 
@@ -61,7 +61,7 @@ mod tests {
     use lessor::Entry;
 
     use super::*;
-    use crate::judge::Broken;
+    use crate::judge::invariant::harness::Broken;
     use crate::judge::invariant::harness::{Checked, History, entry, revoked};
     use crate::model::Applied;
 
@@ -74,7 +74,7 @@ mod tests {
         let mut history = History::<Fencing>::default();
         let mut late = entry(1, revoked(7));
         late.term = Term(2);
-        assert_eq!(agree(&mut history, &late).map_err(|b| b.property), Err(Property::S11));
+        assert_eq!(agree(&mut history, &late).map_err(|b| b.property), Err(PropertyDef::S11));
     }
 
     #[test]
@@ -82,7 +82,7 @@ mod tests {
         let mut history = History::<Fencing>::default();
         assert_eq!(agree(&mut history, &entry(1, revoked(7))), Ok(Checked::Holds));
         let again = Entry { index: lessor::LogIndex(2), ..entry(1, revoked(7)) };
-        assert_eq!(agree(&mut history, &again).map_err(|b| b.property), Err(Property::S7a));
+        assert_eq!(agree(&mut history, &again).map_err(|b| b.property), Err(PropertyDef::S7a));
     }
 
     #[test]
@@ -94,7 +94,7 @@ mod tests {
         agree(&mut history, &newer).expect("it is fine");
         assert_eq!(
             agree(&mut history, &entry(2, revoked(7))).map_err(|b| b.property),
-            Err(Property::S11)
+            Err(PropertyDef::S11)
         );
     }
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use lessor::{MemberId, Request};
 
 use crate::judge::Subject;
-use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, Property, Scene};
+use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, PropertyDef, Scene};
 
 #[derive(Debug, Default)]
 pub(crate) struct Primary {
@@ -28,11 +28,11 @@ impl FactCheck for Primary {
                 self.promoted.insert(scene.member);
                 let applied = scene.state.applied;
                 if applied >= *barrier {
-                    return checks.pass(&[Property::S6b]);
+                    return checks.pass(&[PropertyDef::S6b]);
                 }
                 let what =
                     format!("expected applied index {barrier} before promotion, got {applied}");
-                return Err(Finding::new(Property::S6b, what).with([Subject::Entry(*barrier)]));
+                return Err(Finding::new(PropertyDef::S6b, what).with([Subject::Entry(*barrier)]));
             }
             Fact::Demoted => {
                 self.promoted.remove(&scene.member);
@@ -41,7 +41,7 @@ impl FactCheck for Primary {
             Fact::Expired { .. } | Fact::Served { request: Request::Renew { .. }, .. }
                 if self.promoted.contains(&scene.member) =>
             {
-                return checks.pass(&[Property::S6]);
+                return checks.pass(&[PropertyDef::S6]);
             }
             Fact::Expired { batch } => (format!("{} leases expired", batch.leases.len()), None),
             Fact::Served { request: Request::Renew { id }, .. } => {
@@ -53,7 +53,7 @@ impl FactCheck for Primary {
             _ => return Ok(()),
         };
         let what = format!("expected a non-primary to stay passive, but {what}");
-        Err(Finding::new(Property::S6, what).about(lease))
+        Err(Finding::new(PropertyDef::S6, what).about(lease))
     }
 }
 
@@ -82,13 +82,13 @@ mod tests {
             came: Duration::ZERO,
             response: &response,
         };
-        assert_eq!(history.check(expired()).map_err(|b| b.property), Err(Property::S6));
+        assert_eq!(history.check(expired()).map_err(|b| b.property), Err(PropertyDef::S6));
         history.holds(promoted());
         assert_eq!(history.check(expired()), Ok(Checked::Holds));
         assert_eq!(history.check(served()), Ok(Checked::Holds));
         history.holds(Fact::Demoted);
-        assert_eq!(history.check(expired()).map_err(|b| b.property), Err(Property::S6));
-        assert_eq!(history.check(served()).map_err(|b| b.property), Err(Property::S6));
+        assert_eq!(history.check(expired()).map_err(|b| b.property), Err(PropertyDef::S6));
+        assert_eq!(history.check(served()).map_err(|b| b.property), Err(PropertyDef::S6));
     }
 
     #[test]
@@ -100,7 +100,7 @@ mod tests {
             let fact = Fact::After { records: &[], deadlines, timer: true, primary, items };
             history.check(fact).err().map(|broken| broken.property)
         };
-        assert_eq!([check(true), check(false)], [None, Some(Property::S6)]);
+        assert_eq!([check(true), check(false)], [None, Some(PropertyDef::S6)]);
     }
 
     #[test]
@@ -111,7 +111,7 @@ mod tests {
         assert_eq!(history.check(promoted(LogIndex(1))), Ok(Checked::Holds));
         assert_eq!(
             history.check(promoted(LogIndex(2))).map_err(|b| b.property),
-            Err(Property::S6b)
+            Err(PropertyDef::S6b)
         );
     }
 }

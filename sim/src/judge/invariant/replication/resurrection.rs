@@ -5,7 +5,7 @@
 
 use lessor::{Request, Response};
 
-use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, Property, Scene};
+use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, PropertyDef, Scene};
 
 #[derive(Debug, Default)]
 pub(crate) struct Resurrection;
@@ -24,17 +24,17 @@ impl FactCheck for Resurrection {
             Fact::Expired { batch } => match batch.leases.iter().find(|id| !exists(id)) {
                 Some(id) => {
                     let what = format!("expected revoked lease {id} to stay gone, but it expired");
-                    Err(Finding::new(Property::S7, what).about(*id))
+                    Err(Finding::new(PropertyDef::S7, what).about(*id))
                 }
-                None => checks.pass(&[Property::S7]),
+                None => checks.pass(&[PropertyDef::S7]),
             },
             Fact::Served { request: Request::Renew { id }, .. } => {
                 if exists(id) || scene.renewed_and_gone.contains(id) {
-                    return checks.pass(&[Property::S9a]);
+                    return checks.pass(&[PropertyDef::S9a]);
                 }
                 let what =
                     format!("expected a renew of revoked lease {id} to fail, but it succeeded");
-                Err(Finding::new(Property::S9a, what).about(*id))
+                Err(Finding::new(PropertyDef::S9a, what).about(*id))
             }
             Fact::Served {
                 request: Request::Lookup { id },
@@ -45,11 +45,11 @@ impl FactCheck for Resurrection {
                 if found.as_ref().map(|found| found.items.iter().collect::<Vec<_>>())
                     == items.map(|items| items.iter().collect())
                 {
-                    return checks.pass(&[Property::S7]);
+                    return checks.pass(&[PropertyDef::S7]);
                 }
                 let what =
                     format!("expected a lookup of lease {id} to match the log, but it differs");
-                Err(Finding::new(Property::S7, what).about(*id))
+                Err(Finding::new(PropertyDef::S7, what).about(*id))
             }
             _ => Ok(()),
         }
@@ -79,7 +79,7 @@ mod tests {
     fn canary_expiry_after_revoke() {
         let batch = batch(&[7]);
         let expired = Fact::Expired { batch: &batch };
-        assert_eq!(gone().check(expired).map_err(|b| b.property), Err(Property::S7));
+        assert_eq!(gone().check(expired).map_err(|b| b.property), Err(PropertyDef::S7));
     }
 
     #[test]
@@ -92,7 +92,7 @@ mod tests {
             came: Duration::ZERO,
             response: &response,
         };
-        assert_eq!(gone().check(served).map_err(|b| b.property), Err(Property::S9a));
+        assert_eq!(gone().check(served).map_err(|b| b.property), Err(PropertyDef::S9a));
     }
 
     #[test]
@@ -107,7 +107,7 @@ mod tests {
             came: Duration::ZERO,
             response: &response,
         };
-        assert_eq!(gone().check(served).map_err(|b| b.property), Err(Property::S7));
+        assert_eq!(gone().check(served).map_err(|b| b.property), Err(PropertyDef::S7));
         let response = Response::Lookup(None);
         let served = Fact::Served {
             request: &request,

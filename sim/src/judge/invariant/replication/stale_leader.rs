@@ -9,7 +9,7 @@ use std::time::Duration;
 use lessor::{Command, Entry, LeaseId, MemberId, Request, Response, Term, Ttl};
 
 use crate::judge::Subject;
-use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, Property, Scene};
+use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, PropertyDef, Scene};
 use crate::model::Applied;
 use crate::model::text;
 
@@ -55,9 +55,9 @@ impl FactCheck for StaleLeader {
                         "expected term {later}'s leader to renew lease {id}, but {renewer} did"
                     );
                     let compared = [*elected_at, *came].map(Subject::Event);
-                    return Err(Finding::new(Property::S9b, what).about(*id).with(compared));
+                    return Err(Finding::new(PropertyDef::S9b, what).about(*id).with(compared));
                 }
-                return checks.pass(&[Property::S9b]);
+                return checks.pass(&[PropertyDef::S9b]);
             }
             Fact::Served {
                 request: Request::Grant { ttl: requested, .. },
@@ -75,9 +75,9 @@ impl FactCheck for StaleLeader {
                     let what = format!(
                         "expected {expected} in the response that grants lease {id}, got {ttl}"
                     );
-                    return Err(Finding::new(Property::S2a, what).about(*id));
+                    return Err(Finding::new(PropertyDef::S2a, what).about(*id));
                 }
-                return checks.pass(&[Property::S2a]);
+                return checks.pass(&[PropertyDef::S2a]);
             }
             // An existing lease keeps its TTL.
             Fact::Served {
@@ -90,9 +90,9 @@ impl FactCheck for StaleLeader {
                         "expected the logged lease of request {request}, got lease {id}, TTL \
                          {ttl}"
                     );
-                    return Err(Finding::new(Property::S2a, what).about(*id));
+                    return Err(Finding::new(PropertyDef::S2a, what).about(*id));
                 }
-                return checks.pass(&[Property::S2a]);
+                return checks.pass(&[PropertyDef::S2a]);
             }
             _ => {}
         }
@@ -120,7 +120,7 @@ mod tests {
         Checked, History, granted, lease, millis, renew, renewed, revoked,
     };
 
-    fn served(history: &mut History<StaleLeader>, came: u64) -> Result<Checked, Property> {
+    fn served(history: &mut History<StaleLeader>, came: u64) -> Result<Checked, PropertyDef> {
         let request = renew(7);
         let response = renewed(10_000);
         let asked = millis(came);
@@ -143,14 +143,14 @@ mod tests {
         history.at(5_000);
         history.holds(Fact::Elected { term: Term(2), leader: MemberId(2) });
         assert_eq!(served(&mut history, 4_000), Ok(Checked::Holds));
-        assert_eq!(served(&mut history, 5_001), Err(Property::S9b));
+        assert_eq!(served(&mut history, 5_001), Err(PropertyDef::S9b));
     }
 
     fn acknowledged(
         history: &mut History<StaleLeader>,
         requested: u64,
         acknowledged: u64,
-    ) -> Result<Checked, Property> {
+    ) -> Result<Checked, PropertyDef> {
         let request = Request::Grant { id: Some(lease(7)), ttl: Ttl::from_millis(requested) };
         let ttl = Ttl::from_millis(acknowledged);
         let index = LogIndex(1);
@@ -164,8 +164,8 @@ mod tests {
     #[test]
     fn canary_wrong_granted_ttl() {
         let mut history = leader();
-        assert_eq!(acknowledged(&mut history, 10_001, 10_000), Err(Property::S2a));
-        assert_eq!(acknowledged(&mut history, 10_000, 10_001), Err(Property::S2a));
+        assert_eq!(acknowledged(&mut history, 10_001, 10_000), Err(PropertyDef::S2a));
+        assert_eq!(acknowledged(&mut history, 10_000, 10_001), Err(PropertyDef::S2a));
         assert_eq!(acknowledged(&mut history, 9_999, 10_000), Ok(Checked::Holds));
     }
 
@@ -190,8 +190,8 @@ mod tests {
             history.check(served).map_err(|broken| broken.property)
         };
         assert_eq!(acknowledged(id, 10), Ok(Checked::Holds));
-        assert_eq!(acknowledged(id, 20), Err(Property::S2a));
-        assert_eq!(acknowledged(lease(7), 10), Err(Property::S2a));
+        assert_eq!(acknowledged(id, 20), Err(PropertyDef::S2a));
+        assert_eq!(acknowledged(lease(7), 10), Err(PropertyDef::S2a));
     }
 
     #[test]

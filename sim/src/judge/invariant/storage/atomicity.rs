@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use lessor::{LogIndex, MemberId};
 
 use crate::judge::Subject;
-use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, Property, Scene};
+use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, PropertyDef, Scene};
 
 #[derive(Debug, Default)]
 pub(crate) struct Atomicity {
@@ -43,7 +43,7 @@ impl FactCheck for Atomicity {
                 && applied < stored.applied
             {
                 let what = "expected the store to keep its ID salt, but it changed".to_owned();
-                return Err(Finding::new(Property::S4b, what));
+                return Err(Finding::new(PropertyDef::S4b, what));
             }
         }
         match fact {
@@ -54,7 +54,7 @@ impl FactCheck for Atomicity {
             Fact::Stands { .. } if self.unreadable.contains(&scene.member) => {
                 let what =
                     "expected an unreadable store to stop the member, but it runs".to_owned();
-                Err(Finding::new(Property::S4d, what))
+                Err(Finding::new(PropertyDef::S4d, what))
             }
             Fact::Durable { applied } => {
                 self.durable.insert(scene.member, *applied);
@@ -65,15 +65,15 @@ impl FactCheck for Atomicity {
                 self.salts.remove(&scene.member);
                 Ok(())
             }
-            Fact::Refused => checks.pass(&[Property::S4d]),
+            Fact::Refused => checks.pass(&[PropertyDef::S4d]),
             Fact::Opened { stored, difference, rotten: true } => {
                 // Rolling back would lose committed data.
                 let lost = self.durable.get(&scene.member).is_some_and(|at| stored.applied < *at);
                 if lost || *difference != Some(None) {
                     let what = "expected a corrupt store to be rejected, but it opened".to_owned();
-                    return Err(Finding::new(Property::S4d, what));
+                    return Err(Finding::new(PropertyDef::S4d, what));
                 }
-                checks.pass(&[Property::S4d])
+                checks.pass(&[PropertyDef::S4d])
             }
             Fact::Opened { stored, difference, rotten: false } => {
                 let durable = self.durable.get(&scene.member).copied().unwrap_or_default();
@@ -82,7 +82,9 @@ impl FactCheck for Atomicity {
                         "expected to recover durable index {durable}, got {}",
                         stored.applied
                     );
-                    return Err(Finding::new(Property::S4a, what).with([Subject::Entry(durable)]));
+                    return Err(
+                        Finding::new(PropertyDef::S4a, what).with([Subject::Entry(durable)])
+                    );
                 }
                 match difference {
                     None => {
@@ -90,29 +92,29 @@ impl FactCheck for Atomicity {
                             "expected to recover a committed index, got {}",
                             stored.applied
                         );
-                        Err(Finding::new(Property::S4b, what))
+                        Err(Finding::new(PropertyDef::S4b, what))
                     }
                     Some(Some(difference)) => {
                         let what = format!("recovered at {}: {difference}", stored.applied);
-                        Err(Finding::new(Property::S4b, what).about_difference(difference))
+                        Err(Finding::new(PropertyDef::S4b, what).about_difference(difference))
                     }
-                    Some(None) => checks.pass(&[Property::S4b]),
+                    Some(None) => checks.pass(&[PropertyDef::S4b]),
                 }
             }
             Fact::Commit { difference: Some(difference), transaction, .. }
                 if !difference.is_loss() =>
             {
                 let what = format!("at {}: {difference}", transaction.applied);
-                Err(Finding::new(Property::S4, what).about_difference(difference))
+                Err(Finding::new(PropertyDef::S4, what).about_difference(difference))
             }
-            Fact::Commit { .. } => checks.pass(&[Property::S4]),
+            Fact::Commit { .. } => checks.pass(&[PropertyDef::S4]),
             Fact::Told { speaks_of, durable, .. } if speaks_of > durable => {
                 let what = format!(
                     "expected durable index {speaks_of} before the response, got {durable}"
                 );
-                Err(Finding::new(Property::S4a, what).with([Subject::Entry(*speaks_of)]))
+                Err(Finding::new(PropertyDef::S4a, what).with([Subject::Entry(*speaks_of)]))
             }
-            Fact::Told { .. } => checks.pass(&[Property::S4a]),
+            Fact::Told { .. } => checks.pass(&[PropertyDef::S4a]),
             _ => Ok(()),
         }
     }
@@ -124,7 +126,7 @@ mod tests {
     use lessor::backend::Stored;
 
     use super::*;
-    use crate::judge::Broken;
+    use crate::judge::invariant::harness::Broken;
     use crate::judge::invariant::harness::{Checked, History, lease, transaction};
     use crate::model::Difference;
 
@@ -144,8 +146,8 @@ mod tests {
     fn canary_partially_stored_lease() {
         let half = Difference::Item { item: "k".into(), stored: Some(lease(7)), log: None };
         let half = Some(Some(half));
-        assert_eq!(opened(false, half.clone()).map_err(|b| b.property), Err(Property::S4b));
-        assert_eq!(opened(true, half).map_err(|b| b.property), Err(Property::S4d));
+        assert_eq!(opened(false, half.clone()).map_err(|b| b.property), Err(PropertyDef::S4b));
+        assert_eq!(opened(true, half).map_err(|b| b.property), Err(PropertyDef::S4d));
         assert_eq!(opened(true, Some(None)), Ok(Checked::Holds));
     }
 
@@ -160,12 +162,12 @@ mod tests {
         assert_eq!(open(0, 7), Ok(Checked::Holds));
         assert_eq!(open(0, 8), Ok(Checked::Holds), "nothing was committed, so it was not stored");
         assert_eq!(open(1, 8), Ok(Checked::Holds));
-        assert_eq!(open(2, 9), Err(Property::S4b));
+        assert_eq!(open(2, 9), Err(PropertyDef::S4b));
     }
 
     #[test]
     fn canary_store_at_uncommitted_index() {
-        assert_eq!(opened(false, None).map_err(|b| b.property), Err(Property::S4b));
+        assert_eq!(opened(false, None).map_err(|b| b.property), Err(PropertyDef::S4b));
     }
 
     #[test]
@@ -174,7 +176,7 @@ mod tests {
         history.holds(Fact::Durable { applied: LogIndex(3) });
         let stored = Stored { applied: LogIndex(2), ..Stored::default() };
         let opened = Fact::Opened { stored: &stored, difference: Some(None), rotten: false };
-        assert_eq!(history.check(opened).map_err(|b| b.property), Err(Property::S4a));
+        assert_eq!(history.check(opened).map_err(|b| b.property), Err(PropertyDef::S4a));
     }
 
     #[test]
@@ -182,7 +184,7 @@ mod tests {
         let mut history = History::<Atomicity>::default();
         assert_eq!(history.check(Fact::Unreadable), Ok(Checked::Skipped));
         let stands = || Fact::Stands { applied: LogIndex(0), digest: Digest::default() };
-        assert_eq!(history.check(stands()).map_err(|b| b.property), Err(Property::S4d));
+        assert_eq!(history.check(stands()).map_err(|b| b.property), Err(PropertyDef::S4d));
         history.holds(Fact::Opened {
             stored: &Stored::default(),
             difference: Some(None),
@@ -204,7 +206,10 @@ mod tests {
             durable: LogIndex(durable),
         };
         assert_eq!(history.check(acknowledged(4, 4)), Ok(Checked::Holds));
-        assert_eq!(history.check(acknowledged(4, 3)).map_err(|b| b.property), Err(Property::S4a));
+        assert_eq!(
+            history.check(acknowledged(4, 3)).map_err(|b| b.property),
+            Err(PropertyDef::S4a)
+        );
     }
 
     #[test]
@@ -216,6 +221,6 @@ mod tests {
         let revoked = &[];
         let deletes = &[];
         let commit = Fact::Commit { transaction: &transaction, revoked, deletes, difference };
-        assert_eq!(history.check(commit).map_err(|b| b.property), Err(Property::S4));
+        assert_eq!(history.check(commit).map_err(|b| b.property), Err(PropertyDef::S4));
     }
 }

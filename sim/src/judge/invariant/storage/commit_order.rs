@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use lessor::{LogIndex, MemberId};
 
-use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, Property, Scene};
+use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, PropertyDef, Scene};
 
 /// Each store's applied index.
 #[derive(Debug, Default)]
@@ -28,13 +28,13 @@ impl FactCheck for CommitOrder {
     ) -> Result<(), Finding> {
         if matches!(fact, Fact::Commit { .. }) && self.failed.contains(&scene.member) {
             let what = "expected a failed commit to stop the member, but it continues".to_owned();
-            return Err(Finding::new(Property::S12b, what));
+            return Err(Finding::new(PropertyDef::S12b, what));
         }
         match fact {
             Fact::Opened { stored, .. } => {
                 self.applied_index.insert(scene.member, stored.applied);
                 if self.failed.remove(&scene.member) {
-                    return checks.pass(&[Property::S12b]);
+                    return checks.pass(&[PropertyDef::S12b]);
                 }
             }
             Fact::WriteFailed => {
@@ -48,14 +48,14 @@ impl FactCheck for CommitOrder {
                         "expected a transaction advancing from {applied_index}, got {} to {}",
                         transaction.after, transaction.applied
                     );
-                    return Err(Finding::new(Property::S12c, what));
+                    return Err(Finding::new(PropertyDef::S12c, what));
                 }
-                return checks.pass(&[Property::S12c]);
+                return checks.pass(&[PropertyDef::S12c]);
             }
-            Fact::Repeated { refused: true } => return checks.pass(&[Property::S12a]),
+            Fact::Repeated { refused: true } => return checks.pass(&[PropertyDef::S12a]),
             Fact::Repeated { refused: false } => {
                 let what = "expected a repeated transaction to fail, but it committed".to_owned();
-                return Err(Finding::new(Property::S12a, what));
+                return Err(Finding::new(PropertyDef::S12a, what));
             }
             _ => {}
         }
@@ -74,7 +74,7 @@ mod tests {
         history: &mut History<CommitOrder>,
         after: u64,
         applied: u64,
-    ) -> Result<Checked, Property> {
+    ) -> Result<Checked, PropertyDef> {
         let transaction = &transaction(after, applied);
         let revoked = &[];
         let deletes = &[];
@@ -87,15 +87,15 @@ mod tests {
         let mut history = History::<CommitOrder>::default();
         assert_eq!(commit(&mut history, 0, 2), Ok(Checked::Holds));
         assert_eq!(commit(&mut history, 2, 3), Ok(Checked::Holds));
-        assert_eq!(commit(&mut history, 2, 4), Err(Property::S12c));
-        assert_eq!(commit(&mut history, 4, 4), Err(Property::S12c));
+        assert_eq!(commit(&mut history, 2, 4), Err(PropertyDef::S12c));
+        assert_eq!(commit(&mut history, 4, 4), Err(PropertyDef::S12c));
     }
 
     #[test]
     fn canary_commit_after_failed_write() {
         let mut history = History::<CommitOrder>::default();
         history.holds(Fact::WriteFailed);
-        assert_eq!(commit(&mut history, 0, 1), Err(Property::S12b));
+        assert_eq!(commit(&mut history, 0, 1), Err(PropertyDef::S12b));
         let stored = Stored::default();
         let opened = Fact::Opened { stored: &stored, difference: Some(None), rotten: false };
         assert_eq!(history.check(opened), Ok(Checked::Holds));
@@ -107,6 +107,6 @@ mod tests {
         let mut history = History::<CommitOrder>::default();
         assert_eq!(history.check(Fact::Repeated { refused: true }), Ok(Checked::Holds));
         let taken = history.check(Fact::Repeated { refused: false });
-        assert_eq!(taken.map_err(|broken| broken.property), Err(Property::S12a));
+        assert_eq!(taken.map_err(|broken| broken.property), Err(PropertyDef::S12a));
     }
 }

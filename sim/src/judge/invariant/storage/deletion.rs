@@ -2,7 +2,7 @@
 //!
 //! S3a, complete revoke: a revoke deletes all of its lease's items, in ascending order.
 
-use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, Property, Scene};
+use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, PropertyDef, Scene};
 
 #[derive(Debug, Default)]
 pub(crate) struct Deletion;
@@ -30,7 +30,7 @@ impl FactCheck for Deletion {
                             "expected lease {id}'s {held} items to be deleted in order, got \
                              a different list of {gone}"
                         );
-                        return Err(Finding::new(Property::S3a, what).about(*id));
+                        return Err(Finding::new(PropertyDef::S3a, what).about(*id));
                     }
                 }
                 (_, Some(delete)) => {
@@ -38,30 +38,30 @@ impl FactCheck for Deletion {
                         "expected lease {}'s items to stay, but they were deleted",
                         delete.lease
                     );
-                    return Err(Finding::new(Property::S3, what).about(delete.lease));
+                    return Err(Finding::new(PropertyDef::S3, what).about(delete.lease));
                 }
                 (Some((id, _)), None) => {
                     let what = format!(
                         "expected the revoke of lease {id} to delete its items, but they remain"
                     );
-                    return Err(Finding::new(Property::S3a, what).about(*id));
+                    return Err(Finding::new(PropertyDef::S3a, what).about(*id));
                 }
                 (None, None) => {}
             }
         }
         if revoked.iter().filter(|(_, items)| !items.is_empty()).count() < deletes.len() {
             return Err(Finding::new(
-                Property::S3,
+                PropertyDef::S3,
                 "expected one range delete per revoke, got more".to_owned(),
             ));
         }
         match difference {
             Some(difference) if difference.is_loss() => {
-                let broken = Finding::new(Property::S3, difference.to_string());
+                let broken = Finding::new(PropertyDef::S3, difference.to_string());
                 Err(broken.about_difference(difference))
             }
             Some(_) | None if revoked.is_empty() => Ok(()),
-            Some(_) | None => checks.pass(&[Property::S3, Property::S3a]),
+            Some(_) | None => checks.pass(&[PropertyDef::S3, PropertyDef::S3a]),
         }
     }
 }
@@ -71,7 +71,7 @@ mod tests {
     use lessor::{Item, LeaseId, RangeDelete};
 
     use super::*;
-    use crate::judge::Broken;
+    use crate::judge::invariant::harness::Broken;
     use crate::judge::invariant::harness::{Checked, History, lease, transaction};
     use crate::model::Difference;
 
@@ -105,12 +105,17 @@ mod tests {
     fn canary_wrong_range_deletes() {
         let revoked = [(lease(7), items(&["a", "b"]))];
         let cases = [
-            ("order", &revoked[..], vec![delete(7, &["b", "a"])], Property::S3a),
-            ("incomplete", &revoked, vec![delete(7, &["a"])], Property::S3a),
-            ("left behind", &revoked, vec![], Property::S3a),
-            ("no cause", &[], vec![delete(7, &["a"])], Property::S3),
-            ("another lease", &revoked, vec![delete(8, &["a", "b"])], Property::S3),
-            ("too many", &revoked, vec![delete(7, &["a", "b"]), delete(9, &["c"])], Property::S3),
+            ("order", &revoked[..], vec![delete(7, &["b", "a"])], PropertyDef::S3a),
+            ("incomplete", &revoked, vec![delete(7, &["a"])], PropertyDef::S3a),
+            ("left behind", &revoked, vec![], PropertyDef::S3a),
+            ("no cause", &[], vec![delete(7, &["a"])], PropertyDef::S3),
+            ("another lease", &revoked, vec![delete(8, &["a", "b"])], PropertyDef::S3),
+            (
+                "too many",
+                &revoked,
+                vec![delete(7, &["a", "b"]), delete(9, &["c"])],
+                PropertyDef::S3,
+            ),
         ];
         for (what, revoked, deletes, property) in cases {
             let found = commit(revoked, &deletes, None).map_err(|broken| broken.property);
@@ -121,6 +126,6 @@ mod tests {
     #[test]
     fn canary_item_lost_without_delete() {
         let lost = Difference::Item { item: "k".into(), stored: None, log: Some(lease(7)) };
-        assert_eq!(commit(&[], &[], Some(lost)).map_err(|b| b.property), Err(Property::S3));
+        assert_eq!(commit(&[], &[], Some(lost)).map_err(|b| b.property), Err(PropertyDef::S3));
     }
 }

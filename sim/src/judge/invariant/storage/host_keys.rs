@@ -2,7 +2,7 @@
 //! failed. At each start, its data matches the host commands and revokes up to the stored index.
 //! Needs the store `redb-keys`, or host commands.
 
-use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, Property, Scene};
+use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, PropertyDef, Scene};
 
 #[derive(Debug, Default)]
 pub(crate) struct HostKeys;
@@ -19,15 +19,15 @@ impl FactCheck for HostKeys {
         match fact {
             Fact::KeysWrong { what, lease } => {
                 let what = format!("expected host keys to match the leases, got: {what}");
-                Err(Finding::new(Property::S20, what).about(*lease))
+                Err(Finding::new(PropertyDef::S20, what).about(*lease))
             }
             Fact::DataCompared { differs: true } => {
                 let what =
                     "expected the host's data to match its commands and revokes, but it differs";
-                Err(Finding::new(Property::S20, what.to_owned()))
+                Err(Finding::new(PropertyDef::S20, what.to_owned()))
             }
             Fact::DataCompared { differs: false } | Fact::KeysLeft { .. } => {
-                checks.pass(&[Property::S20])
+                checks.pass(&[PropertyDef::S20])
             }
             _ => Ok(()),
         }
@@ -45,7 +45,7 @@ mod tests {
         assert_eq!(history.check(Fact::DataCompared { differs: false }), Ok(Checked::Holds));
         let broken =
             history.check(Fact::DataCompared { differs: true }).map_err(|one| one.property);
-        assert_eq!(broken, Err(Property::S20));
+        assert_eq!(broken, Err(PropertyDef::S20));
     }
 
     #[test]
@@ -54,6 +54,6 @@ mod tests {
         assert_eq!(history.check(Fact::KeysLeft { overdue: false }), Ok(Checked::Holds));
         let wrong = Fact::KeysWrong { what: "key a is gone", lease: Some(lease(7)) };
         let broken = history.check(wrong).expect_err("it is wrong");
-        assert_eq!((broken.property, broken.lease), (Property::S20, Some(lease(7))));
+        assert_eq!((broken.property, broken.lease), (PropertyDef::S20, Some(lease(7))));
     }
 }

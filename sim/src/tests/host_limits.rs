@@ -1,12 +1,11 @@
 //! Hosts that need some number of members, and hosts that exit.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
-use lessor_sim::campaign::seeds::fingerprint;
-use lessor_sim::campaign::shrink::{Budget, shrink};
-use lessor_sim::host::{Guarantees, Host, HostError, Seat, Testbed};
-use lessor_sim::scenario::Scenario;
+use super::shrink;
+use crate::campaign::fingerprint;
+use crate::host::{Guarantees, Host, HostError, Seat, Testbed};
+use crate::scenario::Script;
 
 /// Exits at once, with this error.
 #[derive(Default)]
@@ -34,11 +33,11 @@ fn testbed(members: impl std::ops::RangeBounds<u8>) -> Testbed {
     Testbed::new().host("own", Exits { guarantees, ..Exits::default() })
 }
 
-fn scenario(members: u8) -> Scenario {
+fn scenario(members: u8) -> Script {
     let text = format!(
         "schema = 2\nhost = 'own'\nstore = 'journal'\nduration = '1s'\nmembers = {members}"
     );
-    Scenario::parse("x.toml", &text).expect("it is valid")
+    Script::from_toml("x.toml", &text).expect("it is valid")
 }
 
 #[test]
@@ -61,8 +60,7 @@ fn files_respect_members() {
 
 #[test]
 fn shrinking_respects_members() {
-    let budget = Budget { time: Duration::MAX, jobs: Some(1), interrupted: <_>::default() };
-    assert_eq!(shrink(&testbed(4..), &scenario(7), "S43", &budget, |_| {}).scenario.members, 4);
+    assert_eq!(shrink(&testbed(4..), &scenario(7), "S43").members, 4);
 }
 
 #[test]

@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::LazyLock;
 
-use lessor_sim::generate::generate;
+use crate::tests::generate;
 use quickcheck::{Arbitrary, Gen};
 
 /// The scenarios of the repository, and some that were generated.

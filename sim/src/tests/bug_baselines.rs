@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use lessor_sim::campaign::bank::{Baseline, Bug};
+use crate::campaign::bank::{Baseline, Bug};
 
 fn load(bank: &str) -> (PathBuf, Baseline) {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios/bugs").join(bank);
@@ -31,7 +31,7 @@ fn every_known_bug_is_found() {
 fn campaigns_find_bugs_by_a_named_property() {
     for bank in ["", "raft"] {
         let (directory, baseline) = load(bank);
-        for bug in Bug::load_all(&directory).unwrap() {
+        for bug in Bug::load_all(&directory, Bug::load).unwrap() {
             let found = baseline.bugs[&bug.name].properties();
             let meant = bug.head.breaks.iter().any(|id| found.contains(id.as_str()));
             assert!(found.is_empty() || meant, "{} is found by {found:?}", bug.name);
@@ -44,7 +44,7 @@ fn campaigns_find_bugs_by_a_named_property() {
 fn properties_list_the_bugs_of_the_headers() {
     let mut bugs = BTreeMap::<String, Vec<String>>::new();
     for bank in ["", "raft/"] {
-        for bug in Bug::load_all(&load(bank).0).unwrap() {
+        for bug in Bug::load_all(&load(bank).0, Bug::load).unwrap() {
             let (number, _) = bug.name.split_once('-').unwrap();
             for id in &bug.head.breaks {
                 bugs.entry(id.clone()).or_default().push(format!("{bank}{number}"));

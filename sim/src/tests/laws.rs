@@ -1,4 +1,4 @@
-//! Property tests of scenario files: they round-trip, and any input either parses or gives a one-line error with a line
+//! PropertyDef tests of scenario files: they round-trip, and any input either parses or gives a one-line error with a line
 //! number.
 //!
 //! As in `lessor`, each law runs against the real implementation and against broken ones, with fixed seeds.
@@ -6,8 +6,8 @@
 use std::fs;
 use std::path::Path;
 
-use lessor_sim::generate::generate;
-use lessor_sim::scenario::{Scenario, ScenarioError};
+use crate::scenario::{ScenarioError, Script};
+use crate::tests::generate;
 use quickcheck::{Arbitrary, Gen};
 use test_support::laws::{Outcome, assert_refuted, ensure, holds};
 
@@ -17,17 +17,17 @@ mod edited;
 
 #[test]
 fn generated_scenario_round_trips() {
-    holds(GENERATED, |seed| round_trip(Scenario::to_toml, seed));
+    holds(GENERATED, |seed| round_trip(Script::to_toml, seed));
 }
 
 #[test]
 fn mutated_file_parses_or_names_line() {
-    holds(EDITS, |edited| edit(parse, Scenario::to_toml, edited));
+    holds(EDITS, |edited| edit(parse, Script::to_toml, edited));
 }
 
 #[test]
 fn random_bytes_error_names_line() {
-    holds(FILES, |bytes| load(Scenario::load, bytes));
+    holds(FILES, |bytes| load(Script::from_file, bytes));
 }
 
 #[test]
@@ -39,11 +39,9 @@ fn canary_lossy_writer_and_vague_parser() {
 
     assert_refuted(EDITS, another, |edited| edit(parse, without_story, edited));
     assert_refuted(EDITS, another, |edited| edit(parse, without_answers, edited));
-    assert_refuted(EDITS, "no line of it", |edited| {
-        edit(counting_from_0, Scenario::to_toml, edited)
-    });
+    assert_refuted(EDITS, "no line of it", |edited| edit(counting_from_0, Script::to_toml, edited));
     assert_refuted(EDITS, "more than one line", |edited| {
-        edit(quoting_the_file, Scenario::to_toml, edited)
+        edit(quoting_the_file, Script::to_toml, edited)
     });
 
     assert_refuted(FILES, "it is text", |bytes| load(as_text, bytes));
@@ -52,8 +50,8 @@ fn canary_lossy_writer_and_vague_parser() {
 
 // Laws
 
-type Read = fn(&str) -> Result<Scenario, ScenarioError>;
-type Write = fn(&Scenario) -> String;
+type Read = fn(&str) -> Result<Script, ScenarioError>;
+type Write = fn(&Script) -> String;
 
 /// A generator seed. It is not shrunk, since a smaller seed gives no smaller scenario.
 #[derive(Clone, Debug)]
@@ -69,9 +67,9 @@ fn round_trip(write: Write, Seed(seed): &Seed) -> Outcome {
     survives(write, &generate(*seed))
 }
 
-fn survives(write: Write, scenario: &Scenario) -> Outcome {
+fn survives(write: Write, scenario: &Script) -> Outcome {
     let text = write(scenario);
-    let again = Scenario::parse(format!("{}.toml", scenario.name), &text);
+    let again = Script::from_toml(format!("{}.toml", scenario.name), &text);
     let again = again.map_err(|error| format!("what was written is refused, {error}: {text}"))?;
     ensure(again == *scenario, || format!("{scenario:?} was read as another: {again:?}"))?;
     ensure(write(&again) == text, || format!("it is written in two ways: {text}"))
@@ -85,7 +83,7 @@ fn edit(read: Read, write: Write, edited: &Edited) -> Outcome {
     }
 }
 
-fn load(load: fn(&Path) -> Result<Scenario, ScenarioError>, bytes: &Bytes) -> Outcome {
+fn load(load: fn(&Path) -> Result<Script, ScenarioError>, bytes: &Bytes) -> Outcome {
     let bytes = bytes.bytes();
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("x.toml");
@@ -105,25 +103,25 @@ fn names_a_line(error: &ScenarioError, bytes: &[u8]) -> Outcome {
     ensure(error.to_string().lines().count() == 1, || format!("more than one line: {error}"))
 }
 
-fn parse(text: &str) -> Result<Scenario, ScenarioError> {
-    Scenario::parse("x.toml", text)
+fn parse(text: &str) -> Result<Script, ScenarioError> {
+    Script::from_toml("x.toml", text)
 }
 
 // Broken implementations
 
-fn without_story(scenario: &Scenario) -> String {
-    Scenario { story: String::new(), ..scenario.clone() }.to_toml()
+fn without_story(scenario: &Script) -> String {
+    Script { story: String::new(), ..scenario.clone() }.to_toml()
 }
 
-fn without_drifts(scenario: &Scenario) -> String {
+fn without_drifts(scenario: &Script) -> String {
     scenario.to_toml().lines().filter(|line| !line.starts_with("drift_ppm")).map(line).collect()
 }
 
-fn without_answers(scenario: &Scenario) -> String {
+fn without_answers(scenario: &Script) -> String {
     scenario.to_toml().replace(", answer = \"ok\"", "")
 }
 
-fn in_whole_seconds(scenario: &Scenario) -> String {
+fn in_whole_seconds(scenario: &Script) -> String {
     scenario.to_toml().replace(".5s\"", "s\"")
 }
 
@@ -131,7 +129,7 @@ fn line(text: &str) -> String {
     format!("{text}\n")
 }
 
-fn counting_from_0(text: &str) -> Result<Scenario, ScenarioError> {
+fn counting_from_0(text: &str) -> Result<Script, ScenarioError> {
     parse(text).map_err(|error| match error {
         ScenarioError::Invalid { path, line, message } => {
             ScenarioError::Invalid { path, line: line - 1, message }
@@ -143,7 +141,7 @@ fn counting_from_0(text: &str) -> Result<Scenario, ScenarioError> {
     })
 }
 
-fn quoting_the_file(text: &str) -> Result<Scenario, ScenarioError> {
+fn quoting_the_file(text: &str) -> Result<Script, ScenarioError> {
     parse(text).map_err(|error| match error {
         ScenarioError::Invalid { path, line, message } => {
             ScenarioError::Invalid { path, line, message: format!("{message}:\n{text}") }
@@ -155,11 +153,11 @@ fn quoting_the_file(text: &str) -> Result<Scenario, ScenarioError> {
     })
 }
 
-fn as_text(path: &Path) -> Result<Scenario, ScenarioError> {
+fn as_text(path: &Path) -> Result<Script, ScenarioError> {
     parse(std::str::from_utf8(&fs::read(path).expect("it exists")).expect("it is text"))
 }
 
-fn without_a_line(path: &Path) -> Result<Scenario, ScenarioError> {
+fn without_a_line(path: &Path) -> Result<Script, ScenarioError> {
     let read = fs::read_to_string(path);
     let text = read.map_err(|error| ScenarioError::Io { path: path.to_path_buf(), error })?;
     parse(&text)

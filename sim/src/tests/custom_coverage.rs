@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use crate::host::{Host, HostError, Seat, Testbed};
+use crate::judge::PropertyDef;
+use crate::record::coverage::MARKS;
+use crate::record::report::{Report, Verdict};
+use crate::scenario::{PartName, Script};
 use lessor::backend::RedbBackend;
 use lessor::driver::Driver;
-use lessor_sim::host::{Host, HostError, Seat, Testbed};
-use lessor_sim::record::coverage::MARKS;
-use lessor_sim::record::report::{Report, Verdict};
-use lessor_sim::scenario::{PartName, Scenario, Script};
 
 struct HandleHost {
     tap: bool,
@@ -27,7 +28,7 @@ impl Host for HandleHost {
 }
 
 fn observed(report: &Report) -> BTreeSet<&'static str> {
-    let properties = report.judged.iter().map(|(property, count)| (property.id(), count));
+    let properties = report.judged.by_id().take(PropertyDef::CATALOGUE.len());
     let marks = MARKS.iter().map(|(_, name, _)| *name).zip(report.marks);
     let faults = report.faults.iter().map(|(name, count)| (*name, count.effective));
     let all = properties.chain(marks).chain(faults);
@@ -49,7 +50,7 @@ fn handle_host_matches_built_in_coverage() {
                 own.name,
                 own.violations
             );
-            let built_in = testbed.replay(&Scenario { host: PartName::DRIVER, ..scenario });
+            let built_in = testbed.replay(&Script { host: PartName::DRIVER, ..scenario });
             let mut missing = &(&observed(&built_in) - &observed(&own)) - &own.hidden;
             // Without the tap no trigger fires, so its faults are not even injected.
             missing.retain(|it| {
@@ -82,7 +83,7 @@ fn untapped_host_raises_no_false_alarm() {
         "schema = 1\nduration = \"1m\"\n[ending]\nat = \"1s\"",
     ] {
         let script = Script::from_toml("own.toml", &format!("host = 'own'\n{text}")).unwrap();
-        let mut report = testbed.replay_script(&script);
+        let mut report = testbed.replay(&script);
         // An expectation on a store is reported as unchecked, and not as missed.
         report.without_effect.retain(|line| !line.contains("only the tap shows a member's store"));
         assert!(report.unmet.is_empty(), "{:?}", report.unmet);

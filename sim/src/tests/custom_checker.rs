@@ -1,15 +1,13 @@
 //! Custom checkers.
 
-use std::sync::Arc;
-use std::time::Duration;
-
+use super::shrink;
+use crate::campaign::fingerprint;
+use crate::campaign::seeds::{Plan, run_campaign};
+use crate::host::Testbed;
+use crate::judge::{Check, Checker, Event, Fact, Kind, PropertyDef, Scene};
+use crate::record::report::Verdict;
+use crate::scenario::Script;
 use lessor::{LeaseId, MemberId};
-use lessor_sim::campaign::seeds::{Plan, fingerprint, fuzz};
-use lessor_sim::campaign::shrink::{Budget, shrink};
-use lessor_sim::host::Testbed;
-use lessor_sim::judge::{Check, Checker, Event, Fact, Kind, PropertyDef, Scene};
-use lessor_sim::record::report::Verdict;
-use lessor_sim::scenario::Scenario;
 
 /// Checks that at most this many leases exist. With `None` the checker does not apply.
 struct Quota(Option<usize>);
@@ -49,12 +47,12 @@ impl Checker for Silence {
     }
 }
 
-fn scenario() -> Scenario {
+fn scenario() -> Script {
     let text = "schema = 1\nstore = \"journal\"\nduration = \"5s\"\n\
         [[step]]\nat = \"1s\"\ngrant = { lease = 7, ttl = \"30s\" }\n\
         [[step]]\nat = \"2s\"\npause = { member = 1, for = \"1s\" }\n\
         [[step]]\nat = \"4s\"\ngrant = { lease = 8, ttl = \"30s\" }\n";
-    Scenario::parse("two.toml", text).unwrap()
+    Script::from_toml("two.toml", text).unwrap()
 }
 
 #[test]
@@ -63,7 +61,8 @@ fn failure_names_custom_property() {
     let report = testbed.replay(&scenario());
     assert_eq!((report.verdict(), &*fingerprint(&report)), (Verdict::Liveness, "A1"));
     let violation = &report.violations[0];
-    assert_eq!((violation.member, violation.lease), (Some(MemberId(1)), LeaseId::new(8)));
+    assert_eq!((violation.member(), violation.lease()), (Some(MemberId(1)), LeaseId::new(8)));
+    assert_eq!((violation.id(), violation.message()), ("A1", "expected none, got [a] response"));
     let json = serde_json::to_value(violation).unwrap();
     assert_eq!(json["property"], "A1");
     assert_eq!(json["what"], "expected none, got [a] response");
@@ -75,8 +74,7 @@ fn failure_names_custom_property() {
 #[test]
 fn failure_shrinks() {
     let testbed = Testbed::new().with_checker(|scenario| Quota(Some(scenario.members.into())));
-    let budget = Budget { time: Duration::MAX, jobs: Some(1), interrupted: Arc::default() };
-    let shrunk = shrink(&testbed, &scenario(), "Q1", &budget, |_| {}).scenario;
+    let shrunk = shrink(&testbed, &scenario(), "Q1");
     assert_eq!((shrunk.steps.len(), testbed.replay(&shrunk).verdict()), (2, Verdict::Safety));
 }
 
@@ -92,10 +90,10 @@ fn campaign_counts_applicable_checks() {
             keep_going: false,
             guided: false,
             until_stable: None,
-            program: env!("CARGO_BIN_EXE_lessor-sim").into(),
+            program: "unused".into(),
             testbed: Testbed::new().with_checker(move |_| Quota(quota)),
         };
-        fuzz(&plan, &false.into(), |_| {}, |_, _, _| {})
+        run_campaign(&plan, None, &false.into(), |_| {}, |_, _, _, _| {})
     });
     assert!(active.judged["Q1"] > 0 && !active.hidden.contains("Q1"));
     assert!(inactive.judged["Q1"] == 0 && inactive.hidden.contains("Q1"));

@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
+use crate::campaign::why::{measure, steepest};
+use crate::host::{Fork, Options, Testbed};
+use crate::record::trace::Trace;
+use crate::scenario::Script;
+use crate::tests::generate;
 use lessor::backend::MemoryBackend;
-use lessor_sim::campaign::why::{steepest, why};
-use lessor_sim::generate::generate;
-use lessor_sim::host::{Fork, Options, Testbed};
-use lessor_sim::record::trace::Trace;
-use lessor_sim::scenario::Scenario;
 
 #[test]
 fn deciding_moment_is_deterministic() {
@@ -19,10 +19,10 @@ fn deciding_moment_is_deterministic() {
         [[step]]\nat = \"2s\"\nlookup = { lease = 7 }\n\
         [[step]]\nat = \"3s\"\nkill = { member = 1 }\n\
         [[step]]\nat = \"4s\"\nrestart = { member = 1 }\n";
-    let scenario = Scenario::parse("tale.toml", text).expect("it is well-formed");
+    let scenario = Script::from_toml("tale.toml", text).expect("it is well-formed");
     let first = testbed.replay(&scenario);
     let interrupted = Arc::new(AtomicBool::new(false));
-    let look = || why(&testbed, &scenario, &first, None, &interrupted, || {});
+    let look = || measure(&testbed, &scenario, &first, None, &interrupted, || {}).moments;
     let moments = look();
     let (before, after) = steepest(&moments).expect("a deciding moment");
     let restart = Duration::from_secs(4);
@@ -59,7 +59,7 @@ fn continuation_diverges_at_fork() {
 fn cancelled_moment_is_not_reported() {
     let text =
         "schema = 1\nstore = \"memory\"\nduration = \"2s\"\n[[expect]]\nat = \"1s\"\nleases = 9\n";
-    let scenario = Scenario::parse("tale.toml", text).expect("it is well-formed");
+    let scenario = Script::from_toml("tale.toml", text).expect("it is well-formed");
     let cancel = Arc::new(AtomicBool::new(false));
     let replays = Arc::new(AtomicU32::new(0));
     let flag = cancel.clone();
@@ -69,6 +69,6 @@ fn cancelled_moment_is_not_reported() {
         Ok(MemoryBackend::default())
     });
     let first = testbed.replay(&scenario);
-    assert_eq!(why(&testbed, &scenario, &first, Some(1), &cancel, || {}), []);
+    assert_eq!(measure(&testbed, &scenario, &first, Some(1), &cancel, || {}).moments, []);
     assert_eq!(replays.load(Ordering::Relaxed), 2);
 }

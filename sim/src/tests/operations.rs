@@ -1,22 +1,22 @@
 //! Settings, clients' operations, operators' actions and faults, in files, traces and the shrinker.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use lessor_sim::campaign::shrink::{Budget, shrink_by};
-use lessor_sim::host::{Options, Testbed};
-use lessor_sim::record::report::Verdict;
-use lessor_sim::scenario::{Scenario, Script};
+use super::shrink_by;
+use crate::host::{Options, Testbed};
+use crate::record::report::Verdict;
+use crate::scenario::Script;
 
 const RAFT: &str = "schema = 3\nmembers = 3\nduration = '14s'\nlog.name = 'raft'\n";
 
-fn parse(text: &str) -> Scenario {
-    Scenario::parse("x.toml", text).unwrap_or_else(|error| panic!("{error}"))
+fn parse(text: &str) -> Script {
+    Script::from_toml("x.toml", text).unwrap_or_else(|error| panic!("{error}"))
 }
 
 #[test]
 fn trace_has_sentences() {
-    let report = Testbed::new().replay(&parse(include_str!("../fixtures/scenario-3.toml")));
+    let report =
+        Testbed::new().replay(&parse(include_str!("../../tests/fixtures/scenario-3.toml")));
     let lines = report.trace.lines();
     assert!(lines[0].words.ends_with("log raft, store redb, host driver, deferred commits"));
     for line in [
@@ -33,10 +33,8 @@ fn trace_has_sentences() {
 fn shrinking_keeps_settings() {
     // Seed 1 implies deferred commits, and seed 2 does not.
     let original = parse(&format!("seed = 1\n{RAFT}"));
-    let fails =
-        |it: &Scenario, _: &_| it.seed == 2 && it.to_toml().contains("defers_commits = true");
-    let budget = Budget { time: Duration::MAX, jobs: Some(1), interrupted: Arc::default() };
-    let shrunk = shrink_by(&original, &budget, fails, |_| {}).scenario;
+    let fails = |it: &Script, _: &_| it.seed == 2 && it.to_toml().contains("defers_commits = true");
+    let shrunk = shrink_by(&original, &fails);
     assert!(fails(&parse(&shrunk.to_toml()), &Arc::default()), "{}", shrunk.to_toml());
 }
 
@@ -70,7 +68,7 @@ fn hung_flush_counts_from_next_write() {
                 [[step]]\nat = '12s'\nrenew = { lease = 1, answer = 'ok' }\n";
     let checks = |steps: &str| {
         let script = Script::from_toml("x.toml", &format!("{hang}{steps}")).unwrap();
-        let report = Testbed::new().replay_script(&script);
+        let report = Testbed::new().replay(&script);
         assert_eq!(report.verdict(), Verdict::Clean, "{:?}", Vec::from_iter(report.findings()));
         report.judged.by_id().find(|(id, _)| *id == "L13").unwrap().1
     };
@@ -98,7 +96,7 @@ fn invalid_operations() {
         ("recipe = { member = 1, op = 'lock' }", "takes no `member`"),
         ("descriptors = { member = 1, limit = 5 }", "the members need 24"),
     ] {
-        let error = Scenario::parse("x.toml", &format!("{RAFT}[[step]]\nat = '1s'\n{step}"))
+        let error = Script::from_toml("x.toml", &format!("{RAFT}[[step]]\nat = '1s'\n{step}"))
             .unwrap_err()
             .to_string();
         assert!(error.starts_with("x.toml:7:") && error.contains(expected), "{error}");

@@ -1,22 +1,25 @@
 //! The built-in clients' operations in scenarios, traces and the shrinker, and decoded Raft messages.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use lessor_sim::campaign::shrink::{Budget, shrink_by};
-use lessor_sim::host::{Options, Testbed};
-use lessor_sim::record::report::{Report, Verdict};
-use lessor_sim::record::trace::Focus;
-use lessor_sim::scenario::Scenario;
+use super::shrink_by;
+use crate::host::{Options, Testbed};
+use crate::record::report::{Report, Verdict};
+use crate::record::trace::Focus;
+use crate::scenario::{ScenarioError, Script};
 
 /// Steps are given by their time and the parameters of their `inject`.
-fn scenario(head: &str, steps: &[(&str, &str)]) -> Scenario {
+fn scenario(head: &str, steps: &[(&str, &str)]) -> Script {
+    parse(head, steps).unwrap_or_else(|error| panic!("{error}"))
+}
+
+fn parse(head: &str, steps: &[(&str, &str)]) -> Result<Script, ScenarioError> {
     let step = |(at, fault): &(&str, &str)| {
         format!("[[step]]\nat = '{at}'\ninject = {{ member = 1, {fault} }}\n")
     };
     let steps: String = steps.iter().map(step).collect();
     let text = format!("schema = 2\n{head}\n{steps}");
-    Scenario::parse("recipes.toml", &text).unwrap_or_else(|error| panic!("{error}"))
+    Script::from_toml("recipes.toml", &text)
 }
 
 /// Asserts that the trace has these lines in this order. Each entry lists the parts of one line.
@@ -84,14 +87,14 @@ fn stall_holds_up_one_task() {
 #[test]
 fn unknown_client_is_rejected() {
     let steps = [("1s", "fault = 'recipe', op = 'lock', client = 'app-4'")];
-    let error = Testbed::new().validate(&scenario("duration = '2s'", &steps)).unwrap_err();
+    let error = parse("duration = '2s'", &steps).unwrap_err();
     assert!(error.to_string().contains("app-1, app-2, app-3"), "{error}");
 }
 
 #[test]
 fn bare_recipes_step_shrinks_to_one_operation() {
     let drawn = scenario("members = 1\nduration = '4s'", &[("0s", "fault = 'recipes'")]);
-    let acquires = |candidate: &Scenario, _: &_| {
+    let acquires = |candidate: &Script, _: &_| {
         let testbed = Testbed::new();
         // Other seeds only cost time here.
         candidate.seed == drawn.seed
@@ -99,8 +102,7 @@ fn bare_recipes_step_shrinks_to_one_operation() {
             && testbed.replay(candidate).trace.to_string().contains(": acquires ")
     };
     assert!(acquires(&drawn, &Arc::default()));
-    let budget = Budget { time: Duration::MAX, jobs: Some(1), interrupted: Arc::default() };
-    let shrunk = shrink_by(&drawn, &budget, acquires, |_| {}).scenario;
+    let shrunk = shrink_by(&drawn, &acquires);
     let [step] = &shrunk.steps[..] else { panic!("{}", shrunk.to_toml()) };
     let text = step.action_in_words();
     assert!(text.starts_with("recipe = ") && text.matches(" = ").count() == 2, "{text}");

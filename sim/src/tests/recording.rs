@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use crate::host::Recording;
+use crate::host::{Host, HostError, Options, Seat, Tap, Testbed, replay_recording};
+use crate::judge::PropertyDef;
+use crate::record::events::Detail;
+use crate::record::report::{Report, Verdict};
+use crate::scenario::{FaultKind, PartName, Script, ScriptStep};
+use crate::tests::generate;
 use lessor::driver::{Driver, Observer};
 use lessor::recording::{Begin, Reader, Record, Start, Writer};
 use lessor::{Config, Instant, LeaseId, Member, MemberId, MemberInput, Output, Request, Ttl};
-use lessor_sim::generate::generate;
-use lessor_sim::host::Recording;
-use lessor_sim::host::{Host, HostError, Options, Seat, Tap, Testbed, replay_recording};
-use lessor_sim::judge::{Property, Violation};
-use lessor_sim::record::events::Detail;
-use lessor_sim::record::report::{Report, Verdict};
-use lessor_sim::scenario::{Action, FaultKind, PartName, Scenario, Step};
 
 type Files = Arc<Mutex<BTreeMap<MemberId, Vec<(String, Vec<u8>)>>>>;
 
@@ -109,7 +109,7 @@ fn block(writer: &mut Writer) -> Vec<u8> {
 }
 
 /// What each member of a scenario has recorded.
-fn record(scenario: &Scenario, inputs_a_file: usize) -> Vec<Vec<(String, Vec<u8>)>> {
+fn record(scenario: &Script, inputs_a_file: usize) -> Vec<Vec<(String, Vec<u8>)>> {
     let host = RecordedHost { files: Files::default(), inputs_a_file };
     let mut scenario = scenario.clone();
     scenario.host = PartName::new("recorded").unwrap();
@@ -123,7 +123,7 @@ fn replay(files: &[(String, Vec<u8>)]) -> (Report, Vec<String>) {
 }
 
 fn diverges(report: &Report) -> bool {
-    report.violations.iter().any(|violation| violation.property == Property::S12)
+    report.violations.iter().any(|violation| violation.finding.is_of(PropertyDef::S12))
 }
 
 /// A replay may start at the first file or at any later one, which may begin in the middle of an operation.
@@ -141,8 +141,8 @@ fn recordings_replay_identically() {
                 assert!(!diverges(&report), "seed {seed}, file {from}: {wrong:?}");
                 assert!(report.panic.is_none(), "seed {seed}, file {from}: {:?}", report.panic);
                 assert!(!sound || wrong.is_empty(), "seed {seed}, file {from}: {wrong:?}");
-                outputs += check_count(&report, Property::S12);
-                whole += u64::from(sound && check_count(&report, Property::S5) > 0);
+                outputs += check_count(&report, PropertyDef::S12);
+                whole += u64::from(sound && check_count(&report, PropertyDef::S5) > 0);
             }
         }
     }
@@ -151,9 +151,9 @@ fn recordings_replay_identically() {
 }
 
 /// Whether a member's recording is complete: no fault changes its clock or its disk without its knowledge.
-fn is_sound(scenario: &Scenario) -> bool {
-    let is_hidden = |step: &Step| {
-        let Action::Fault(fault) = &step.action else { return false };
+fn is_sound(scenario: &Script) -> bool {
+    let is_hidden = |step: &ScriptStep| {
+        let Some(fault) = step.action.fault() else { return false };
         let hidden = [
             FaultKind::Jump,
             FaultKind::Drift,
@@ -169,14 +169,13 @@ fn is_sound(scenario: &Scenario) -> bool {
     !scenario.steps.iter().any(is_hidden) && rates.into_iter().all(|ppm| ppm == 0)
 }
 
-fn check_count(report: &Report, property: Property) -> u64 {
-    let counts = report.judged.iter();
-    counts.filter(|(of, _)| *of == property).map(|(_, count)| count).sum()
+fn check_count(report: &Report, property: PropertyDef) -> u64 {
+    report.judged.of(property.id)
 }
 
 /// The recording of the scenario's member, with one file for each of its two processes.
 fn sample_recording() -> Vec<(String, Vec<u8>)> {
-    let scenario = Scenario::parse("story.toml", STORY).unwrap();
+    let scenario = Script::from_toml("story.toml", STORY).unwrap();
     let files = record(&scenario, 1_000).remove(0);
     assert_eq!(files.len(), 2);
     files
@@ -195,7 +194,7 @@ fn recording_is_checked_and_rendered() {
     {
         assert!(lines.iter().any(|line| line.contains(words)), "{words}: {lines:#?}");
     }
-    for property in [Property::S2, Property::S4a, Property::S5, Property::S12] {
+    for property in [PropertyDef::S2, PropertyDef::S4a, PropertyDef::S5, PropertyDef::S12] {
         assert!(check_count(&report, property) > 0, "{property:?}");
     }
     assert_eq!(summary.len(), 1, "{summary:?}");
@@ -249,8 +248,8 @@ fn canary_diverging_output() {
     assert_eq!(forged, 1);
     let (report, _) = replay(&files);
     let [violation] = &report.violations[..] else { panic!("{:?}", report.violations) };
-    let Violation { property, lease, what, .. } = violation;
-    assert_eq!((*property, *lease), (Property::S12, LeaseId::new(7)), "{what}");
+    let what = violation.message();
+    assert_eq!((violation.id(), violation.lease()), ("S12", LeaseId::new(7)), "{what}");
     assert!(what.contains("grant lease 7, ttl 9s"), "{what}");
 }
 
@@ -264,8 +263,8 @@ fn only_replay_is_checked_after_gap() {
     let (report, summary) = replay(&files);
     assert_eq!(report.verdict(), Verdict::Clean, "{:?}", report.violations);
     assert!(summary[1].contains("a part is missing, as the disk was too slow"), "{summary:?}");
-    assert_eq!(check_count(&report, Property::S12), check_count(&whole, Property::S12));
-    assert!(check_count(&report, Property::S5) < check_count(&whole, Property::S5));
+    assert_eq!(check_count(&report, PropertyDef::S12), check_count(&whole, PropertyDef::S12));
+    assert!(check_count(&report, PropertyDef::S5) < check_count(&whole, PropertyDef::S5));
 }
 
 /// The second process opens an empty store.
@@ -275,7 +274,7 @@ fn canary_lost_durable_state() {
     let first = files[0].clone();
     files[1] = first;
     let (report, _) = replay(&files);
-    let found = report.violations.iter().any(|violation| violation.property == Property::S4a);
+    let found = report.violations.iter().any(|violation| violation.finding.is_of(PropertyDef::S4a));
     assert!(found, "{:?}", report.violations);
 }
 

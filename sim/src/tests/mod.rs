@@ -1,0 +1,39 @@
+//! Tests of several layers that need private items. Those in `tests/it` use only the public API and the command line.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::campaign::shrink::{Budget, Fails, shrink_failure, shrink_script};
+use crate::host::Testbed;
+use crate::scenario::Script;
+
+mod bug_baselines;
+mod custom_checker;
+mod custom_coverage;
+mod custom_fault;
+mod failures;
+mod guided;
+mod host_limits;
+mod laws;
+mod operations;
+mod recipes;
+mod recording;
+mod shrink;
+mod why;
+
+fn generate(seed: u64) -> Script {
+    Testbed::new().scenario(seed)
+}
+
+fn unlimited() -> Budget {
+    Budget { time: Duration::MAX, jobs: Some(1), interrupted: Arc::default() }
+}
+
+/// Shrinks a scenario that fails with this fingerprint.
+fn shrink(testbed: &Testbed, scenario: &Script, goal: &str) -> Script {
+    shrink_failure(testbed, scenario, goal, false, &unlimited(), &|_| {}).scenario
+}
+
+fn shrink_by(scenario: &Script, fails: Fails<'_>) -> Script {
+    shrink_script(scenario, &unlimited(), fails, &|_| {}).scenario
+}
