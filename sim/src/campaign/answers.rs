@@ -20,13 +20,13 @@ pub(crate) struct Answer {
     pub(crate) missed: BTreeSet<u64>,
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) unchecked: BTreeSet<u64>,
-    /// The seeds that met it although it could not have failed.
+    /// The seeds that met it although it could not have failed. Since 0.2.0 those are unchecked.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) doubtful: BTreeSet<u64>,
     /// The missed seeds in which the condition was false when the faults ended.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) still_false: BTreeSet<u64>,
-    /// How many seeds are doubtful or unchecked, by the reason.
+    /// How many seeds are unchecked, by the reason.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) caveats: BTreeMap<String, usize>,
     /// One entry for each fault after which the condition became true in some seed.
@@ -68,7 +68,6 @@ pub(crate) struct RangeValues {
 pub(crate) struct Part {
     pub(crate) ends_ms: [u64; 2],
     pub(crate) missed: Share,
-    pub(crate) doubtful: usize,
     /// The lapsed clients of each group.
     pub(crate) lapsed: BTreeMap<String, Share>,
 }
@@ -85,10 +84,9 @@ pub(crate) struct Dependence {
 impl Answer {
     pub(crate) fn count(&mut self, seed: u64, Checked { status, timing, lapses }: &Checked) {
         let reason = match status {
-            Status::Met { caveat } => {
+            Status::Met => {
                 self.met += 1;
-                self.doubtful.extend(caveat.as_ref().and(Some(seed)));
-                caveat.as_ref()
+                None
             }
             Status::Missed => {
                 self.missed.insert(seed);
@@ -178,7 +176,6 @@ impl Answer {
         for (seed, ms) in range.ms_by_seed.iter().filter(|it| !self.unchecked.contains(it.0)) {
             let Some(part) = parts.iter_mut().rfind(|it| it.ends_ms[0] <= *ms) else { continue };
             part.missed.record(self.missed.contains(seed));
-            part.doubtful += usize::from(self.doubtful.contains(seed));
             for (group, shares) in &self.lapses {
                 let sum = part.lapsed.entry(group.clone()).or_default();
                 *sum = shares.get(seed).into_iter().fold(*sum, Share::plus);

@@ -41,6 +41,11 @@ impl FileCampaign {
         self.files.iter().map(FileTally::verdict).max().unwrap_or(Verdict::Vacuous)
     }
 
+    /// For each file, the number of seeds that have asked its question.
+    pub(crate) fn asked(&self) -> Vec<usize> {
+        self.files.iter().map(|file| file.tally.asked()).collect()
+    }
+
     /// Merges another shard into this one.
     pub(crate) fn merge(&mut self, other: Self) -> Result<(), MergeError> {
         let scenarios = |it: &Self| {
@@ -76,17 +81,17 @@ impl FileTally {
         let script = Script::from_toml(format!("{}.toml", self.name), &self.scenario)?;
         let mut script = testbed.with_defaults(&script)?.moved_to(&log)?;
         // A file that leaves nothing open is stored in another layout.
-        for (step, count) in script.steps.iter_mut().filter(|it| it.is_fallible()).zip(&self.steps)
-        {
+        let steps = script.steps.iter_mut().filter(|it| it.round == 0 && it.is_fallible());
+        for (step, count) in steps.zip(&self.steps) {
             step.line = count.line;
         }
         Ok(script)
     }
 
     pub(crate) fn verdict(&self) -> Verdict {
-        // The seeds that were not run here may give a step its effect.
+        // The seeds that were not run here may ask the question.
         let is_whole = self.tally.campaign.of == 1 && self.tally.ended == Ended::Done;
-        let is_vacuous = is_whole && (self.is_vacuous() || self.tally.seeds.is_empty());
+        let is_vacuous = is_whole && (self.is_vacuous() || self.tally.asked() == 0);
         self.tally.worst().max(if is_vacuous { Verdict::Vacuous } else { Verdict::Clean })
     }
 }

@@ -56,7 +56,7 @@ impl<T: Default> FileResults<T> {
             effective: 0,
             reasons: BTreeSet::new(),
         };
-        let answers = script.steps.iter().filter(|it| it.answer_id().is_some());
+        let answers = script.first_rounds().filter(|it| it.answer_id().is_some());
         let answers = answers.map(|it| (it.line, write(it, false)));
         let expects = script
             .expects
@@ -95,7 +95,7 @@ impl<T: Default> FileResults<T> {
         for (range, drawn) in self.ranges.iter_mut().zip(script.draws(seed)) {
             range.ms_by_seed.insert(seed, millis(drawn));
         }
-        let answers = script.steps.iter().filter_map(ScriptStep::answer_id);
+        let answers = script.first_rounds().filter_map(ScriptStep::answer_id);
         let ids = answers.chain(script.expects.iter().map(ScriptExpect::id));
         let checked = BTreeMap::from_iter(run.expectations.iter().map(|(id, it)| (*id, it)));
         for (answer, id) in self.expectations.iter_mut().zip(ids) {
@@ -126,7 +126,7 @@ impl<T: Default> FileResults<T> {
 
 /// The steps that have a [`StepCount`], in its order.
 pub(super) fn fallible_steps(script: &Script) -> impl Iterator<Item = &ScriptStep> {
-    script.steps.iter().filter(|step| step.is_fallible())
+    script.first_rounds().filter(|step| step.is_fallible())
 }
 
 fn millis(time: Duration) -> u64 {

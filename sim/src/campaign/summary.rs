@@ -54,8 +54,9 @@ impl<T> Summary<'_, T> {
         let moments = self.script.describe_moments();
         let write = self.script.step_writer();
         let mut counts = self.file.steps.iter();
-        for group in self.script.steps.chunk_by(|_, next| next.is_copy) {
-            let step = &group[0];
+        let steps = Vec::from_iter(self.script.first_rounds());
+        for group in steps.chunk_by(|_, next| next.is_copy) {
+            let step = group[0];
             let moment = &moments[&step.position];
             let as_written = || write(step, group.len() > 1);
             if !step.is_fallible() {
@@ -95,9 +96,9 @@ impl<T> Summary<'_, T> {
         if let unchecked @ 1.. = seeds.saturating_sub(met + missed.len()) {
             let _ = write!(result, ", and was not checked in {unchecked}");
         }
-        let answers = self.script.steps.iter().filter(|step| step.answer_id().is_some()).count();
+        let answers = self.script.first_rounds().filter(|step| step.answer_id().is_some()).count();
         let expect = number.checked_sub(answers).and_then(|it| self.script.expects.get(it));
-        let within = expect.and_then(|expect| self.script.describe_within(expect));
+        let within = expect.and_then(|expect| self.script.describe_check(expect));
         result.extend(within.map(|within| format!(", {within}")));
         result.extend(caveats.iter().map(|(caveat, seeds)| format!("; in {seeds}, {caveat}")));
         result
@@ -137,7 +138,7 @@ impl<T> Summary<'_, T> {
         let total = |shares: &BTreeMap<_, _>| shares.values().fold(Share::default(), Share::plus);
         let lapsed = answer.lapses.iter().map(|(group, shares)| (group.clone(), total(shares)));
         details.extend(describe_lapses(&lapsed.collect()).map(|it| (it, None)));
-        if !answer.missed.is_empty() || !answer.doubtful.is_empty() {
+        if !answer.missed.is_empty() {
             details.extend(self.by_range(answer));
         }
         details.extend(self.advise_ttl_range(answer).map(|it| (it, None)));
@@ -165,12 +166,9 @@ impl<T> Summary<'_, T> {
         let ranges = self.file.ranges.iter().zip(self.script.ranges());
         for (range, _) in ranges.filter(|(_, it)| it.key != "at" || it.is_gap) {
             let mut lines = format!("by {}:", range.text);
-            for Part { ends_ms, missed, doubtful, lapsed } in answer.parts(range) {
+            for Part { ends_ms, missed, lapsed } in answer.parts(range) {
                 let _ =
                     write!(lines, "\n{}: missed in {missed}", ends_ms.map(seconds).join(" to "));
-                if doubtful > 0 {
-                    let _ = write!(lines, ", and met with a caveat in {doubtful}");
-                }
                 lines.extend(describe_lapses(&lapsed).map(|it| format!("; {it}")));
             }
             details.push((lines, Some(&range.ms_by_seed)));

@@ -103,7 +103,7 @@ pub(crate) fn run(tool: &Tool, args: &FuzzArgs) -> u8 {
     let code = if interrupt.is_requested() { INTERRUPTED } else { tally.verdict().code() };
     let code = args.html.as_ref().map_or(code, |path| {
         let sections = page::failures(failures, &tally, path) + &page::statistics(tool, &tally);
-        html.write(code, &page::render(tool, tally.verdict(), &tally, &sections))
+        html.write(code, &page::render(tool, tally.verdict(), &tally, &[tally.asked()], &sections))
     });
     show(failures, &tally, target, code)
 }

@@ -60,7 +60,7 @@ mod why;
 struct Cli {
     #[command(subcommand)]
     verb: Option<Verb>,
-    /// The log for generated scenarios and for `fuzz FILE`: `modelled`, `raft` (lessor-raft) or `local` (standalone)
+    /// The log on which scenarios run: `modelled`, `raft` (lessor-raft) or `local` (standalone)
     #[arg(long, global = true, value_name = "NAME")]
     log: Option<String>,
     /// Also prints check counts, fault counters, coverage and further commands
@@ -126,12 +126,15 @@ struct Called {
     debug_command: Option<String>,
     /// The arguments that must follow a seed to select the same scenario, such as `--log raft`.
     arguments: Vec<String>,
+    /// What must follow a file to select the same log.
+    log: String,
 }
 
 impl Called {
     /// The quoted arguments that name a seed or a file.
     fn source(&self, what: &Path) -> String {
-        input::as_seed(what).map_or_else(|| shell::quote_path(what), |seed| self.seed(seed))
+        input::as_seed(what)
+            .map_or_else(|| shell::quote_path(what) + &self.log, |seed| self.seed(seed))
     }
 
     /// The arguments that name the scenario of a seed.
@@ -155,7 +158,7 @@ impl Tool {
         let command = debug_command.clone().filter(|_| is_debug_build).unwrap_or(command);
         Self {
             testbed,
-            called: Called { command, debug_command, arguments },
+            called: Called { command, debug_command, arguments, log: String::new() },
             log: None,
             verbose: false,
         }
@@ -196,7 +199,16 @@ impl Tool {
             return Err(output::BAD_INPUT);
         }
         self.called.arguments = self.testbed.arguments().to_vec();
+        self.called.log = format!(" --log {name}");
         Ok(self)
+    }
+
+    fn refuse_log(&self, what: &str) -> Result<(), u8> {
+        if self.log.is_none() {
+            return Ok(());
+        }
+        output::print_error(&format!("--log does not apply to {what}; leave it out"));
+        Err(output::BAD_INPUT)
     }
 
     /// The clap command, with examples that use this program's name.
@@ -240,7 +252,6 @@ fn run(tool: Tool) -> u8 {
         Err(text) => return help(&text),
     };
     let tool = Tool { verbose: cli.verbose, ..tool };
-    let chooses_log = cli.log.is_some();
     let tool = match cli.log {
         Some(name) => tool.with_log(&name),
         None => Ok(tool),
@@ -254,8 +265,9 @@ fn run(tool: Tool) -> u8 {
         Some(Verb::Run(args)) => run::run(tool, &args),
         Some(Verb::Replay(args)) => replay::run(tool, &args),
         Some(Verb::Fuzz(args)) => fuzz::run(tool, &args),
-        Some(Verb::Exhaust(_)) if chooses_log => {
-            output::print_error("exhaust has a log of its own; leave out --log");
+        Some(Verb::Exhaust(_) | Verb::Merge(_) | Verb::Properties(_))
+            if tool.refuse_log("this command").is_err() =>
+        {
             output::BAD_INPUT
         }
         Some(Verb::Exhaust(args)) => exhaust::run(&args),
@@ -303,6 +315,6 @@ Examples:
 Exit codes:
   0 clean · 1 a safety property or an expectation failed · 2 bad input or usage ·
   3 a liveness property failed · 4 nothing ran · 5 two replays of a seed differ ·
-  6 vacuous: a fault had no effect, or a campaign never reached something it should ·
+  6 vacuous: a file did not ask its question, or a campaign never reached something it should ·
   70 the testbed itself failed ·
   125 the scenario needs another version · 130 interrupted";

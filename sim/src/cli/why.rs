@@ -11,7 +11,7 @@ use serde_json::json;
 use crate::campaign::batch::Replayed;
 use crate::campaign::deadline;
 use crate::campaign::seeds::fingerprint;
-use crate::campaign::why::{Curve, Moment, decisive, measure};
+use crate::campaign::why::{Curve, LATE, Moment, decisive, measure};
 use crate::host::Job;
 use crate::model::text;
 use crate::record::evidence::Evidence;
@@ -93,7 +93,12 @@ pub(crate) fn run(tool: &Tool, args: &WhyArgs) -> u8 {
     let code = if interrupt.is_requested() { INTERRUPTED } else { first.verdict().code() };
     let explained = tool.testbed.run(&scenario, Job::Explain(&first.report));
     let decided = decisive(moments);
-    let lines = decided.map(|decided| lines(&scenario, &explained, decided)).unwrap_or_default();
+    let fixed = explained.trace.fulfilment.with_fixed_times(&scenario);
+    let mut lines = decided.map(|decided| lines(&fixed, &explained, decided)).unwrap_or_default();
+    let is_direct = !lines.is_empty();
+    if !is_direct {
+        lines = consequences(&explained, decided.map(|(before, _)| before.at));
+    }
     let document = json!({
         "schema": 1,
         "name": scenario.name,
@@ -124,7 +129,7 @@ pub(crate) fn run(tool: &Tool, args: &WhyArgs) -> u8 {
     let code = target.write_json(code, &document);
     if prints {
         let finding = first.report.findings().next().unwrap_or_default();
-        let curve = describe(&curve, complete, decided, &lines);
+        let curve = describe(&curve, complete, decided, is_direct, &lines);
         print(&format!("{}: {finding}\n\n{curve}", Heading::of(&first)));
     }
     code
@@ -135,6 +140,7 @@ fn describe(
     Curve { moments, is_sweep }: &Curve,
     is_complete: bool,
     decided: Option<(Moment, Moment)>,
+    is_direct: bool,
     lines: &[Line],
 ) -> String {
     let mut text = String::new();
@@ -184,10 +190,16 @@ fn describe(
                 before.share(),
                 after.share(),
             );
-            for line in lines {
-                let _ = writeln!(text, "  | {line}");
-            }
         }
+    }
+    if !is_direct && !lines.is_empty() {
+        text.push_str(match decided {
+            Some(_) => "a draw at that moment, such as that of a timeout, leads to:\n",
+            None => "the last events before the failure:\n",
+        });
+    }
+    for line in lines {
+        let _ = writeln!(text, "  | {line}");
     }
     text
 }
@@ -195,6 +207,14 @@ fn describe(
 /// A point's time in nanoseconds, for JSON.
 fn nanos(moment: Moment) -> u64 {
     u64::try_from(moment.at.as_nanos()).unwrap_or(u64::MAX)
+}
+
+/// The first lines of the evidence after a deciding moment, or else its last ones.
+fn consequences(report: &Report, decided: Option<Duration>) -> Vec<Line> {
+    let evidence = Vec::from_iter(Evidence::of(report).lines().cloned());
+    let first = decided.and_then(|at| evidence.iter().position(|line| line.at > at));
+    let first = first.unwrap_or(evidence.len().saturating_sub(LINES));
+    evidence.into_iter().skip(first).take(LINES).collect()
 }
 
 /// The scenario's steps between two points, followed by the faults, role changes and causes of the failure. If there
@@ -225,8 +245,6 @@ fn lines(scenario: &Script, report: &Report, (before, after): (Moment, Moment)) 
     lines
 }
 
-/// A step starts up to this much late, because the simulator's timers have millisecond resolution.
-const LATE: Duration = Duration::from_millis(1);
 /// The maximum number of steps shown, and of trace lines.
 const LINES: usize = 6;
 /// The length of the longest bar.
@@ -268,10 +286,10 @@ mod tests {
         let summary = |rates: &[u32]| {
             let moment = |&failed| Moment { at: Duration::ZERO, futures: 100, failed };
             let moments = Vec::from_iter(rates.iter().map(moment));
-            describe(&Curve { moments, is_sweep: true }, true, None, &[])
+            describe(&Curve { moments, is_sweep: true }, true, None, false, &[])
         };
         let interrupted =
-            describe(&Curve { moments: Vec::new(), is_sweep: false }, false, None, &[]);
+            describe(&Curve { moments: Vec::new(), is_sweep: false }, false, None, false, &[]);
         assert!(
             interrupted.ends_with("the curve is incomplete\n") && !interrupted.contains("sweep")
         );

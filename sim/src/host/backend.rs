@@ -125,9 +125,9 @@ impl Backend for SimBackend {
     }
 
     fn flush(&mut self) -> Result<(), BackendError> {
+        self.shared.world().begin_flush(self.member);
         self.shared.world().before_commit(self.member);
         let result = self.store.flush();
-        self.shared.world().flushed(self.member);
         self.shared.world().after_commit(self.member, result.is_ok());
         result
     }

@@ -1,7 +1,7 @@
 //! A store that defers commits, so that campaigns cover what the driver and the log do for such a store.
 
 use lessor::backend::{Backend, BackendError, Stored};
-use lessor::{Change, LogIndex, StateAt, Transaction};
+use lessor::{LogIndex, StateAt, Transaction};
 
 pub(super) struct Deferring {
     store: Box<dyn Backend>,
@@ -28,10 +28,8 @@ impl Backend for Deferring {
         self.flushed()?.commit(transaction)
     }
 
-    /// Defers all transactions except snapshots and host commands. Only the inner store can reply to a host command.
     fn defer(&mut self, transaction: &Transaction) -> bool {
-        let is_command = |change: &Change| matches!(change, Change::Host(..));
-        let defers = !transaction.reset && !transaction.changes.iter().any(is_command);
+        let defers = crate::model::is_deferrable(transaction);
         self.deferred.extend(defers.then(|| transaction.clone()));
         defers
     }

@@ -73,6 +73,7 @@ impl Runtime for SimRuntime {
                 shared.world().before_commit(member);
             }
             let result = work();
+            shared.world().emit_disk_operations(member);
             if is_commit {
                 shared.world().after_commit(member, true);
             }

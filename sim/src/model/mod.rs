@@ -14,4 +14,5 @@ pub(crate) mod text;
 pub use self::host_data::HostData;
 pub use self::metrics::{Metric, Metrics};
 pub use self::state::{Applied, Lease, State};
+pub(crate) use self::store::is_deferrable;
 pub use self::store::{Difference, Store, named};

@@ -169,3 +169,8 @@ pub fn named(transaction: &Transaction) -> (BTreeSet<LeaseId>, BTreeSet<Item>) {
     }
     (leases, items)
 }
+
+/// Whether the built-in store can defer a transaction. It cannot reply to a host command before it has committed it.
+pub(crate) fn is_deferrable(transaction: &Transaction) -> bool {
+    !transaction.reset && !transaction.changes.iter().any(|it| matches!(it, Change::Host(..)))
+}

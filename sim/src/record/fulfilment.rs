@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::report::Unmet;
 use crate::model::text::moment;
-use crate::scenario::{AnswerKind, ExpectId, ScriptStep};
+use crate::scenario::{AnswerKind, ExpectId, Script, ScriptStep, Start, whole_millis};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Fulfilment {
@@ -20,8 +20,9 @@ pub(crate) struct Fulfilment {
     pub(crate) effective: BTreeSet<usize>,
     /// When the request of the step at each index succeeded.
     pub(crate) succeeded: BTreeMap<usize, Duration>,
-    /// The expectations that were met, each with a caveat if it could not have failed.
-    pub(crate) met: BTreeMap<ExpectId, Option<String>>,
+    /// The times of the run, if the scenario's count from its steps.
+    pub(crate) times: Option<Times>,
+    pub(crate) met: BTreeSet<ExpectId>,
     /// The failed expectations, the earliest first.
     pub(crate) missed: Vec<Miss>,
     /// Why expectations were not checked, and why the steps at these positions had no effect, as far as that is known.
@@ -30,6 +31,15 @@ pub(crate) struct Fulfilment {
     pub(crate) timings: BTreeMap<ExpectId, Timing>,
     /// For each expectation on `lapsed`, the lapsed clients of each herd, or of each other client's name.
     pub(crate) lapses: BTreeMap<ExpectId, BTreeMap<String, Share>>,
+}
+
+/// The virtual times of a scenario's steps and checks, in their order.
+#[derive(Clone, Debug)]
+pub(crate) struct Times {
+    pub(crate) steps: Vec<Duration>,
+    pub(crate) expects: Vec<(Duration, Option<Duration>)>,
+    pub(crate) ending: Option<Duration>,
+    pub(crate) duration: Duration,
 }
 
 /// So many out of a total.
@@ -60,7 +70,7 @@ impl fmt::Display for Share {
 
 impl Fulfilment {
     pub(crate) fn results(&self) -> RunResults {
-        let met = self.met.iter().map(|(id, it)| (*id, Status::Met { caveat: it.clone() }));
+        let met = self.met.iter().map(|id| (*id, Status::Met));
         let missed = self.missed.iter().map(|miss| (miss.id, Status::Missed));
         let skipped =
             self.skipped.iter().map(|(id, it)| (*id, Status::Skipped { why: it.clone() }));
@@ -74,6 +84,29 @@ impl Fulfilment {
             reasons: self.reasons.clone(),
             expectations: expectations.collect(),
         }
+    }
+
+    /// The scenario of this run, with the fixed times that its steps and checks had.
+    pub(crate) fn with_fixed_times(&self, scenario: &Script) -> Script {
+        let mut fixed = scenario.clone();
+        let Some(times) = &self.times else { return fixed };
+        // A file states whole milliseconds.
+        let time = |at: Duration| whole_millis(at.saturating_sub(self.origin));
+        // A failure may have ended the run before the later steps were planned.
+        let mut latest = Duration::ZERO;
+        for (step, at) in fixed.steps.iter_mut().zip(&times.steps) {
+            latest = latest.max(time(*at));
+            step.at = latest;
+            step.start = Start::Fixed;
+        }
+        for (expect, (at, to)) in fixed.expects.iter_mut().zip(&times.expects) {
+            expect.at = time(*at);
+            expect.to = to.map(time);
+            expect.start = Start::Fixed;
+        }
+        fixed.ending.iter_mut().zip(times.ending).for_each(|(ending, at)| ending.at = time(at));
+        fixed.duration = time(times.duration);
+        fixed
     }
 
     pub(crate) fn had_effect(&self, step: &ScriptStep) -> bool {
@@ -112,7 +145,7 @@ impl From<Status> for Checked {
 
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Status {
-    Met { caveat: Option<String> },
+    Met,
     Missed,
     Skipped { why: String },
 }
@@ -133,6 +166,8 @@ pub(crate) struct Miss {
     pub(crate) service: Service,
     /// The clients of a missed `holder`. Shrinking keeps them, since no fix gives a lock to a client that never asks.
     pub(crate) contenders: BTreeSet<Contender>,
+    /// Whether the lease and the items in question had existed. Shrinking keeps that.
+    pub(crate) has_subject: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]

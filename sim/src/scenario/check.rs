@@ -1,6 +1,6 @@
 //! Converts a parsed file to a scenario, and validates what the file's types cannot express.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
@@ -16,7 +16,6 @@ use super::deployment::Settings;
 use super::error::{REFERENCE, sentence};
 use super::fault::unknown_member;
 use super::file::{self, Ask, File};
-use super::moments::Wait;
 use super::omitted::Omitted;
 use super::operation::Operation;
 use super::ranges::{self, Ranges};
@@ -38,14 +37,10 @@ pub(super) fn parse(
     text: &str,
     environment: &Environment,
 ) -> Result<Script, ScenarioError> {
-    let Parsed { mut script, ranges, omitted, mut waits, ending_line } =
+    let Parsed { mut script, ranges, omitted, ending_line } =
         parse_with(path, text, environment, &mut |it| it.least)?;
     if !ranges.is_empty() || omitted.any {
-        let highest = parse_with(path, text, environment, &mut |it| it.most)?;
-        for (position, wait) in &mut waits {
-            *wait = wait.up_to(highest.waits[position], !ranges.is_empty());
-        }
-        let highest = highest.script;
+        let highest = parse_with(path, text, environment, &mut |it| it.most)?.script;
         // Each rule between durations bounds some by another key's, as `duration` bounds `at`. So these draws are
         // the worst cases.
         for key in BTreeSet::from_iter(ranges.iter().map(|it| &it.key)) {
@@ -55,8 +50,7 @@ pub(super) fn parse(
         }
         let environment = environment.clone();
         script.ranges = Some(
-            Ranges { text: text.to_owned(), all: ranges, highest, omitted, waits, environment }
-                .into(),
+            Ranges { text: text.to_owned(), all: ranges, highest, omitted, environment }.into(),
         );
     }
     changes_of_the_group(&script)
@@ -74,7 +68,6 @@ pub(super) struct Parsed {
     pub(super) script: Script,
     ranges: Vec<ranges::Range>,
     omitted: Omitted,
-    waits: BTreeMap<Option<usize>, Wait>,
     ending_line: usize,
 }
 
@@ -126,6 +119,7 @@ pub(super) fn parse_with(
         commits_twice: file.commits_twice,
         // A custom host may be unable to forward.
         forwards: file.forwards.unwrap_or(file.host == PartName::DRIVER),
+        retries: file.retries.unwrap_or(true),
         members: checker.members,
         duration: checker.duration,
         times_from: file.times_from,
@@ -168,15 +162,8 @@ pub(super) fn parse_with(
             return Err(diagnostic(self::diagnostic(named, message)));
         }
         let position = Some(scenario.steps.len());
-        scenario.steps.push(ScriptStep {
-            position,
-            at,
-            line,
-            is_copy,
-            action,
-            variables,
-            downtime,
-        });
+        let step = ScriptStep::new(at, line, action);
+        scenario.steps.push(ScriptStep { position, is_copy, variables, downtime, ..step });
     }
     scenario.steps.sort_by_key(|step| step.at);
     if omitted.log {
@@ -191,12 +178,9 @@ pub(super) fn parse_with(
             checker.expectation(&scenario, line, expect, of_expects.next().unwrap_or_default());
         scenario.expects.push(expect.map_err(diagnostic)?);
     }
-    let mut waits = BTreeMap::new();
-    if omitted.any {
-        let filled = scenario.fill_times(&omitted, environment, choose);
-        waits = filled.map_err(|message| invalid(line(file.duration.span().start), message))?;
-    }
-    Ok(Parsed { script: scenario, ranges, omitted, waits, ending_line })
+    let filled = scenario.fill_times(&omitted, environment, choose);
+    filled.map_err(|message| invalid(line(file.duration.span().start), message))?;
+    Ok(Parsed { script: scenario, ranges, omitted, ending_line })
 }
 
 /// Refuses the first fault that is impossible on this log. Each comes with its location.

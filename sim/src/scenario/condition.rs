@@ -5,7 +5,7 @@ use std::time::Duration;
 use lessor::{Item, LeaseId, MemberId};
 
 use super::variables::Variables;
-use super::write;
+use super::{Start, write};
 
 /// An expectation. Equality ignores the position and the line.
 #[derive(Clone, Debug)]
@@ -14,6 +14,7 @@ pub(crate) struct ScriptExpect {
     pub(crate) position: usize,
     pub(crate) line: usize,
     pub(crate) at: Duration,
+    pub(crate) start: Start,
     /// The end of the period that begins `at`, if the condition must hold throughout one.
     pub(crate) to: Option<Duration>,
     /// The member whose store is read, or the one that a condition on the primary names.
@@ -72,6 +73,15 @@ impl ScriptExpect {
         ExpectId::Expect(self.position)
     }
 
+    /// Sets the times of a check that counts from this moment.
+    pub(crate) fn count_from(&mut self, moment: Duration) {
+        let (Start::AfterStrike(gap) | Start::AfterEnd(gap)) = self.start else { return };
+        // A second holder does harm at any moment, so the whole time is checked.
+        let is_period = matches!(self.condition, Condition::Lock(_, LockHolders::AtMost(_)));
+        self.to = (is_period && !gap.is_zero()).then_some(moment + gap);
+        self.at = if self.to.is_some() { moment } else { moment + gap };
+    }
+
     /// The expectation's fields, as an inline table.
     pub(crate) fn in_words(&self) -> String {
         write::expectation(self).inline()
@@ -80,9 +90,16 @@ impl ScriptExpect {
 
 impl PartialEq for ScriptExpect {
     fn eq(&self, other: &Self) -> bool {
-        let Self { position: _, line: _, at, to, member, condition, variables } = self;
-        (at, to, member, condition, variables)
-            == (&other.at, &other.to, &other.member, &other.condition, &other.variables)
+        let Self { position: _, line: _, at, start, to, member, condition, variables } = self;
+        (at, start, to, member, condition, variables)
+            == (
+                &other.at,
+                &other.start,
+                &other.to,
+                &other.member,
+                &other.condition,
+                &other.variables,
+            )
     }
 }
 
@@ -94,6 +111,17 @@ impl Condition {
 
     pub(crate) fn reads_store(&self) -> bool {
         matches!(self, Self::Present(..) | Self::Items(..) | Self::Holder(..) | Self::Leases(_))
+    }
+
+    /// The items that the condition names.
+    pub(crate) fn items(&self) -> &[Item] {
+        if let Self::Holder(item, _) = self {
+            std::slice::from_ref(item)
+        } else if let Self::Items(_, items) = self {
+            items
+        } else {
+            &[]
+        }
     }
 
     /// The lease that the condition names, if any.

@@ -1,21 +1,20 @@
 //! Designs the experiment for a file in the short form: its log, the [moments](super::moments) of its steps, its length
 //! and its checks. This follows the draw of the file's ranges, so that each seed's times fit its TTLs.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
-use lessor::{Config, Request};
+use lessor::{Config, LeaseId, Request};
 
 use super::capability::check_raft_election_timeout;
-use super::moments::{Schedule, Wait};
 use super::omitted::{CheckTime, Omitted};
 use super::ranges::Range;
 use super::recipe::DEFAULT_TTL;
 use super::span::between;
 use super::{
-    Condition, Instruction, LONGEST, LockHolders, PartName, ScenarioError, Script, ScriptStep,
-    Span, check,
+    Condition, Instruction, LONGEST, PartName, ScenarioError, Script, ScriptStep, Span, Start,
+    check,
 };
 
 /// What the defaults need to know of the testbed or the program that runs a file.
@@ -47,7 +46,7 @@ impl Default for Environment {
 }
 
 /// A lookup is a request, so one at the very end would get no response.
-const LOOKUP_TIME: Duration = Duration::from_secs(1);
+pub(crate) const LOOKUP_TIME: Duration = Duration::from_secs(1);
 /// A run does not wait for a longer `hold`, because each seed would take many times as long.
 const LONGEST_AWAITED_HOLD: Duration = Duration::from_secs(600);
 
@@ -85,35 +84,42 @@ impl Script {
         Ok(Self { is_log_required, ..movable.moved_to(log).unwrap_or(movable) })
     }
 
-    /// Replaces the placeholders of all times, and returns the waits before the steps. `choose` draws each of them.
+    /// Replaces the placeholders of all times. `choose` draws the waits before the steps.
     pub(super) fn fill_times(
         &mut self,
         omitted: &Omitted,
         environment: &Environment,
         choose: &mut dyn FnMut(&Range) -> Duration,
-    ) -> Result<BTreeMap<Option<usize>, Wait>, String> {
+    ) -> Result<(), String> {
         let min_ttl = self.config.slowest().min_ttl.as_duration();
         for (herd, _) in self.herds.iter_mut().zip(&omitted.over).filter(|(_, over)| **over) {
             herd.over = herd.renew_interval(min_ttl).min(self.duration - herd.start);
         }
-        let (ttl, interval) = self.pace(environment, min_ttl);
-        let running = self
-            .herds
-            .iter()
-            .map(|it| it.start + it.over)
-            .fold(environment.start_up, Duration::max);
-        let Schedule { over, slack, waits } =
-            self.schedule_steps(omitted, running, interval, choose);
+        self.schedule_steps(omitted, environment, choose);
+        let over = self.steps_end().max(environment.start_up);
         let began = self.steps.last().map_or(Duration::ZERO, |step| step.at);
+        let pause = self.pause();
+        let has_time = omitted.duration || over + pause < self.duration;
+        let starts = Vec::from_iter(self.expects.iter().map(|expect| {
+            match omitted.check_time(expect.position) {
+                CheckTime::Stated(start) => start,
+                CheckTime::Omitted
+                    if has_time && self.will_expire(&expect.condition, environment) =>
+                {
+                    Start::AfterEnd(pause)
+                }
+                CheckTime::Omitted | CheckTime::Throughout => Start::Fixed,
+            }
+        }));
 
         let mut needed = if omitted.step_at { over } else { began };
-        for expect in &mut self.expects {
-            if let CheckTime::Within(time) = omitted.check_time(expect.position) {
-                // A second holder does harm at any moment, so the whole time is checked.
-                let is_period =
-                    matches!(expect.condition, Condition::Lock(_, LockHolders::AtMost(_)));
-                expect.to = (is_period && !time.is_zero()).then_some(began + time);
-                expect.at = if expect.to.is_some() { began } else { began + time };
+        let end = self.steps_end();
+        for (expect, start) in self.expects.iter_mut().zip(starts) {
+            expect.start = start;
+            match start {
+                Start::Fixed => {}
+                Start::AfterStrike(_) => expect.count_from(began),
+                Start::AfterEnd(_) => expect.count_from(end),
             }
             needed = needed.max(expect.to.unwrap_or(expect.at));
         }
@@ -123,14 +129,16 @@ impl Script {
                 .iter()
                 .filter_map(|it| it.until)
                 .chain(self.ending.iter().map(|it| it.at));
-            let settled = ends.fold(over, Duration::max) + 2 * ttl + 5 * self.election_timeout();
+            let settled = ends.fold(over, Duration::max)
+                + 2 * self.longest_ttl(environment)
+                + 5 * self.election_timeout();
             self.duration = settled.max(needed + LOOKUP_TIME).max(environment.min_duration);
         }
-        if omitted.duration && self.duration + slack > LONGEST {
+        if omitted.duration && self.duration > LONGEST {
             return Err("the steps and two TTLs take more than 30d; give a `duration`, and each step an `at`".to_owned());
         }
-        if !omitted.duration && self.duration < needed + slack {
-            let [duration, needed] = [self.duration, needed + slack].map(Span);
+        if !omitted.duration && self.duration < needed {
+            let [duration, needed] = [self.duration, needed].map(Span);
             return Err(format!(
                 "`duration` is {duration}, but the steps and checks can take {needed} or more; remove it"
             ));
@@ -142,49 +150,67 @@ impl Script {
             self.duration = LONGEST.min(self.duration + holds);
         }
         self.fill_end(omitted);
-        Ok(waits)
+        Ok(())
     }
 
-    /// The longest TTL and the longest renew interval.
-    fn pace(&self, environment: &Environment, min_ttl: Duration) -> (Duration, Duration) {
-        let single = self.ttls_of_steps().into_iter().chain(environment.ttl).max();
-        let single =
-            single.or(self.herds.is_empty().then_some(DEFAULT_TTL)).map(|it| it.max(min_ttl));
-        let ttls = self.herds.iter().map(|it| it.ttl.as_duration()).chain(single);
-        let intervals =
-            self.herds.iter().map(|it| it.renew_interval(min_ttl)).chain(single.map(third));
-        (ttls.fold(min_ttl, Duration::max), intervals.max().unwrap_or_default())
+    fn longest_ttl(&self, environment: &Environment) -> Duration {
+        let herds = self.herds.iter().map(|it| it.ttl.as_duration());
+        let longest = herds.chain(self.ttls_of_steps()).chain(environment.ttl).max();
+        longest.unwrap_or(DEFAULT_TTL).max(self.config.slowest().min_ttl.as_duration())
     }
 
     /// The TTLs of the grants and of the built-in clients' sessions.
-    pub(super) fn ttls_of_steps(&self) -> Vec<Duration> {
-        let mut ttls = Vec::new();
+    pub(super) fn ttls_of_steps(&self) -> impl Iterator<Item = Duration> {
+        self.ttls_of_grants().chain(self.ttls_of_sessions())
+    }
+
+    pub(super) fn ttls_of_grants(&self) -> impl Iterator<Item = Duration> {
+        self.grants().map(|(_, ttl)| ttl)
+    }
+
+    pub(super) fn ttls_of_sessions(&self) -> impl Iterator<Item = Duration> {
         let mut clients = BTreeSet::new();
-        for action in self.steps.iter().map(|step| &step.action) {
-            if let Instruction::Request {
-                request: Request::Grant { ttl, .. } | Request::GrantOnce { ttl, .. },
+        self.steps.iter().filter_map(|step| step.action.recipe()).filter_map(move |recipe| {
+            let default = clients.insert(recipe.client()).then_some(DEFAULT_TTL);
+            recipe.ttl.map(|ttl| ttl.0).or(default)
+        })
+    }
+
+    fn grants(&self) -> impl Iterator<Item = (Option<LeaseId>, Duration)> {
+        self.steps.iter().filter_map(|step| {
+            let Instruction::Request {
+                request: request @ (Request::Grant { ttl, .. } | Request::GrantOnce { ttl, .. }),
                 ..
-            } = action
-            {
-                ttls.push(ttl.as_duration());
-            } else if let Some(recipe) = action.recipe() {
-                let default = clients.insert(recipe.client()).then_some(DEFAULT_TTL);
-                ttls.extend(recipe.ttl.map(|ttl| ttl.0).or(default));
-            }
+            } = &step.action
+            else {
+                return None;
+            };
+            Some((request.lease(), ttl.as_duration()))
+        })
+    }
+
+    /// Whether a condition needs a lease that nothing renews, and that will therefore be gone at the end.
+    fn will_expire(&self, condition: &Condition, environment: &Environment) -> bool {
+        match (condition, condition.lease()) {
+            (Condition::Leases(1..), _) => self.renew_interval(environment).is_none(),
+            (Condition::Present(_, false), _) | (_, None) => false,
+            (_, Some(lease)) => match self.herd_of(lease) {
+                Some(herd) => !herd.renews(),
+                None => self.grants().any(|(id, _)| id == Some(lease)),
+            },
         }
-        ttls
     }
 
     fn fill_end(&mut self, omitted: &Omitted) {
         let end = self.duration;
         self.ending.iter_mut().filter(|_| omitted.ending_at).for_each(|ending| ending.at = end);
-        for expect in &mut self.expects {
+        for expect in self.expects.iter_mut().filter(|it| it.start == Start::Fixed) {
             let is_lookup = matches!(expect.condition, Condition::Remaining { .. });
             match omitted.check_time(expect.position) {
-                CheckTime::AtTheEnd if is_lookup => expect.at = end.saturating_sub(LOOKUP_TIME),
-                CheckTime::AtTheEnd => expect.at = end,
+                CheckTime::Omitted if is_lookup => expect.at = end.saturating_sub(LOOKUP_TIME),
+                CheckTime::Omitted => expect.at = end,
                 CheckTime::Throughout => expect.to = Some(end),
-                CheckTime::Stated | CheckTime::Within(_) => {}
+                CheckTime::Stated(_) => {}
             }
         }
     }
@@ -221,6 +247,6 @@ pub(super) fn third(ttl: Duration) -> Duration {
     whole_millis(ttl / 3)
 }
 
-pub(super) fn whole_millis(time: Duration) -> Duration {
+pub(crate) fn whole_millis(time: Duration) -> Duration {
     Duration::new(time.as_secs(), time.subsec_millis() * 1_000_000)
 }

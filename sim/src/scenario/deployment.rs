@@ -1,6 +1,6 @@
 //! How the members are built and operated: the `[deployment]` table.
 
-use lessor::{MemberId, knobs};
+use lessor::knobs;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
 use serde::{Deserialize, Serialize};
@@ -19,6 +19,8 @@ pub(crate) struct Settings {
     pub(crate) late_roles: bool,
     /// Whether the built-in store defers commits on the Raft host, as that of `lessor-server` does.
     pub(crate) defers_commits: bool,
+    /// Whether a crash during a commit that ends too soon for it strikes in the log's next write.
+    pub(crate) defers_crashes: bool,
     /// Whether the operator registers a member's address before adding it, as `etcdctl member add` does.
     pub(crate) registers_addresses: bool,
     /// Whether the operator leaves a removed member running for a second, to verify its removal.
@@ -41,6 +43,7 @@ pub(crate) struct Keys {
     bridged: Option<bool>,
     late_roles: Option<bool>,
     defers_commits: Option<bool>,
+    defers_crashes: Option<bool>,
     registers_addresses: Option<bool>,
     linger: Option<bool>,
     max_log_bytes: Option<u64>,
@@ -75,6 +78,7 @@ impl Settings {
             bridged: keys.bridged.unwrap_or(false),
             late_roles: keys.late_roles.unwrap_or(false),
             defers_commits: keys.defers_commits.unwrap_or(true),
+            defers_crashes: keys.defers_crashes.unwrap_or(false),
             registers_addresses: keys.registers_addresses.unwrap_or(true),
             linger: keys.linger.unwrap_or(false),
             keep: keys.keep.unwrap_or(10_000),
@@ -93,6 +97,7 @@ impl Settings {
         Self {
             custom_storage: seed.is_multiple_of(4),
             defers_commits: seed % 3 == 1,
+            defers_crashes: true,
             registers_addresses: seed.is_multiple_of(2),
             keep: 20 + random.next_u64() % 200,
             max_log_bytes: (256 << 10) << (random.next_u64() % 8),
@@ -123,6 +128,7 @@ impl Settings {
             bridged: self.bridged.then_some(true),
             late_roles: self.late_roles.then_some(true),
             defers_commits: is_raft.then_some(self.defers_commits),
+            defers_crashes: (is_raft && self.defers_crashes).then_some(true),
             registers_addresses: is_raft.then_some(self.registers_addresses),
             linger: self.linger.then_some(true),
             max_log_bytes: is_raft.then_some(self.max_log_bytes),

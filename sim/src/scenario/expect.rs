@@ -13,7 +13,7 @@ use super::file::{self, OrNone};
 use super::operation::Workload;
 use super::recipe::{CLIENTS, Op};
 use super::variables::Variables;
-use super::{Condition, LockHolders, Script, ScriptExpect};
+use super::{Condition, LockHolders, Script, ScriptExpect, Start};
 
 impl Checker {
     /// Validates the next expectation of a scenario whose steps are complete.
@@ -87,7 +87,16 @@ impl Checker {
             expired(expect, location)?
         };
         let position = scenario.expects.len();
-        Ok(ScriptExpect { position, line, at, to, member, condition, variables })
+        Ok(ScriptExpect {
+            position,
+            line,
+            at,
+            start: Start::Fixed,
+            to,
+            member,
+            condition,
+            variables,
+        })
     }
 
     /// The instant, or both ends of the period; `None` if the table has neither, or both.

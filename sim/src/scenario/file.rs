@@ -34,6 +34,7 @@ pub(super) struct File {
     #[serde(default, rename = "commits_twice")]
     pub(super) commits_twice: bool,
     pub(super) forwards: Option<bool>,
+    pub(super) retries: Option<bool>,
     pub(super) members: Spanned<i64>,
     pub(super) duration: Spanned<Span>,
     #[serde(rename = "times_from")]
@@ -240,6 +241,8 @@ pub(super) enum Client {
 pub(super) struct Expect {
     #[expect(dead_code, reason = "taken out before, and listed among the allowed keys here")]
     pub(super) within: Option<Spanned<Span>>,
+    #[expect(dead_code, reason = "as `within`")]
+    pub(super) wait: Option<Spanned<Span>>,
     pub(super) at: Option<Spanned<Span>>,
     pub(super) member: Option<Spanned<i64>>,
     pub(super) lease: Option<Spanned<i64>>,

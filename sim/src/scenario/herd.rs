@@ -72,6 +72,10 @@ impl Herd {
         self.renew_every.unwrap_or(third(self.ttl.as_duration().max(min_ttl)))
     }
 
+    pub(crate) fn renews(&self) -> bool {
+        self.describe_client().is_some()
+    }
+
     /// What the clients stand for, unless they never renew.
     pub(crate) fn describe_client(&self) -> Option<&'static str> {
         match self.policy {

@@ -1,192 +1,146 @@
-//! Chooses when the steps without a fixed time begin, and says so in words.
+//! Chooses how long the steps without a time wait, and says so in words. [`World`](crate::world::World) counts those
+//! waits from what happens in the run.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use lessor::{LeaseId, Request};
-
-use super::defaults::whole_millis;
-use super::omitted::{CheckTime, Omitted, Start};
+use super::defaults::{third, whole_millis};
+use super::omitted::Omitted;
 use super::ranges::Range;
 use super::span::between;
-use super::{Fault, Instruction, LONGEST, Script, ScriptExpect, ScriptStep};
+use super::trigger::Window;
+use super::{
+    Crash, CrashWhen, Environment, Fault, Instruction, LONGEST, Loss, Script, ScriptExpect,
+    ScriptStep, Start,
+};
 
-/// The pause before a step that sets something up, and the first fault's margin before that ends.
-const SET_UP_PAUSE: Duration = Duration::from_secs(1);
-
-/// The moments of one draw.
-#[derive(Default)]
-pub(super) struct Schedule {
-    /// When the last step is over, or has begun if it never ends.
-    pub(super) over: Duration,
-    /// By how much a deadline has shortened the first fault's wait. Another draw may lack that deadline.
-    pub(super) slack: Duration,
-    /// The wait before each step without a fixed time, by position.
-    pub(super) waits: BTreeMap<Option<usize>, Wait>,
-}
-
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Wait {
-    least: Duration,
-    most: Duration,
-    /// `most` without the deadlines, if the wait depends on any.
-    unbounded: Option<Duration>,
-    /// When a wait that depends on deadlines begins.
-    since: Duration,
-}
-
-/// When the leases that nothing renews, and the holds, end.
-#[derive(Default)]
-struct Deadlines {
-    /// The TTL and the end of each lease that a later step can name.
-    named: BTreeMap<LeaseId, (Duration, Duration)>,
-    others: Vec<Duration>,
-}
-
-impl Wait {
-    fn new(least: Duration, most: Duration) -> Self {
-        Self { least, most, unbounded: None, since: Duration::ZERO }
-    }
-
-    /// The wait over all draws, given that of the lowest and that of the highest.
-    pub(super) fn up_to(self, highest: Self, has_ranges: bool) -> Self {
-        match highest.unbounded.filter(|_| has_ranges || self.since != highest.since) {
-            // A deadline comes closer as a draw grows, and then passes, so the extreme draws do not bound the wait.
-            Some(most) => Self::new(Duration::ZERO, most),
-            None => Self::new(self.least, highest.most),
-        }
-    }
-}
-
-impl Deadlines {
-    fn handle_step(&mut self, step: &ScriptStep, min_ttl: Duration) {
-        self.others.extend(step.stated_hold().map(|hold| step.at + hold));
-        let Instruction::Request { request, .. } = &step.action else { return };
-        if let Request::Grant { ttl, .. } | Request::GrantOnce { ttl, .. } = request {
-            let ttl = ttl.as_duration().max(min_ttl);
-            match request.lease() {
-                Some(id) => _ = self.named.insert(id, (ttl, step.at + ttl)),
-                None => self.others.push(step.at + ttl),
-            }
-        } else if let Request::Renew { id } = request {
-            self.named.entry(*id).and_modify(|(ttl, end)| *end = step.at + *ttl);
-        } else if let Request::Revoke { id } = request {
-            self.named.remove(id);
-        }
-    }
-
-    /// Shortens a wait that begins `now`, so that it ends before each deadline that is still ahead.
-    fn bound(&self, now: Duration, wait: Wait) -> Wait {
-        let ends = || self.named.values().map(|(_, end)| end).chain(&self.others);
-        let left = ends().filter_map(|end| end.checked_sub(now + SET_UP_PAUSE));
-        let most = left.filter(|left| !left.is_zero()).fold(wait.most, Duration::min);
-        let unbounded = ends().next().and(Some(wait.most));
-        Wait { least: whole_millis(most / 4), most, unbounded, since: now }
-    }
-}
+/// The wait between two steps, unless it must meet renewing clients in every phase.
+const PAUSE: Duration = Duration::from_secs(1);
 
 impl Script {
-    /// Sets the moments, for clients that are `running` from that time on, and renew at this `interval`.
+    /// Sets each step's start, and the time that follows from it if no step has to wait for another.
     pub(super) fn schedule_steps(
         &mut self,
         omitted: &Omitted,
-        running: Duration,
-        interval: Duration,
+        environment: &Environment,
         choose: &mut dyn FnMut(&Range) -> Duration,
-    ) -> Schedule {
-        let min_ttl = self.config.slowest().min_ttl.as_duration();
-        let unrenewed = self.herds.iter().filter(|herd| herd.describe_client().is_none());
-        let others = unrenewed.map(|it| it.start + it.ttl.as_duration().max(min_ttl)).collect();
-        let mut deadlines = Deadlines { others, ..Deadlines::default() };
-        // The clients' renews bunch at their ticks, so the moments of a single interval would miss some phases.
-        let usual = Wait::new(interval, 4 * interval);
-        let mut schedule = Schedule { over: running, ..Schedule::default() };
-        let mut began = Duration::ZERO;
-        let mut has_fault = false;
+    ) {
         self.steps.sort_by_key(|step| step.position);
-        for group in self.steps.chunk_by_mut(|_, next| next.is_copy) {
-            let step = &group[0];
-            let Some(of_step) = omitted.of_step(step.position) else { continue };
-            let wait = match of_step.start {
-                Start::Stated => None,
-                Start::After(gap) => Some(Wait::new(gap, gap)),
-                Start::Omitted => Some(match (has_fault, step.action.is_harmful()) {
-                    (false, false) if step.sets_up() => Wait::new(SET_UP_PAUSE, SET_UP_PAUSE),
-                    (false, true) => deadlines.bound(schedule.over, usual),
-                    (true, true) => Wait::new(Duration::ZERO, usual.most),
-                    (_, false) => usual,
-                }),
+        for (step, of_step) in self.steps.iter_mut().zip(&omitted.steps) {
+            step.start = of_step.start.unwrap_or(Start::AfterEnd(Duration::ZERO));
+            step.round = of_step.round;
+            step.position = Some(of_step.first);
+        }
+        let interval = self.renew_interval(environment);
+        let first_fault = self.steps.iter().position(|step| step.action.is_harmful());
+        let for_leases = self.longest_wait();
+        // The first fault comes within each stated hold.
+        let set_up = &self.steps[..first_fault.map_or(0, |fault| fault + 1)];
+        let holds = set_up.iter().filter_map(ScriptStep::stated_hold).filter(|it| !it.is_zero());
+        let for_holds = share(holds, set_up.len() + 1).min(for_leases);
+        let herds =
+            self.herds.iter().zip(&omitted.over).filter(|(it, over)| **over && it.leases > 1);
+        let started = herds.map(|(it, _)| it.start + it.over).max().unwrap_or_default();
+
+        let running = self.running();
+        let mut over = running;
+        let mut began = running.max(environment.start_up);
+        for (number, (step, of_step)) in self.steps.iter_mut().zip(&omitted.steps).enumerate() {
+            if of_step.start.is_none() {
+                let is_set_up = Some(number) <= first_fault;
+                let longest = if is_set_up { for_holds } else { for_leases };
+                let wait = choose(&step.default_wait(interval, longest, is_set_up));
+                step.start = Start::AfterEnd(environment.start_up.saturating_sub(over) + wait);
+            }
+            began = match step.start {
+                Start::Fixed => step.at,
+                Start::AfterStrike(gap) => began.saturating_add(gap),
+                Start::AfterEnd(gap) => over.saturating_add(gap),
             };
-            began = wait.map_or(step.at, |Wait { least, most, unbounded, .. }| {
-                schedule.slack += unbounded.map_or(Duration::ZERO, |it| it - most);
-                let from = if of_step.start == Start::Omitted { schedule.over } else { began };
-                from.saturating_add(choose(&Range::unnamed(least, most)))
-            });
-            // The cap keeps the sums from overflowing. The caller refuses such a time if it matters.
+            // The cap keeps the sums from overflowing. The caller refuses such a time.
             began = began.min(2 * LONGEST);
-            let length = step.length().filter(|_| of_step.endless.is_none()).unwrap_or_default();
-            schedule.over = schedule.over.max(began + length).min(2 * LONGEST);
-            schedule.waits.extend(wait.map(|wait| (step.position, wait)));
-            has_fault |= step.action.is_harmful();
-            group.iter_mut().for_each(|step| step.at = began);
-            deadlines.handle_step(&group[0], min_ttl);
+            over = over.max(began + step.time_to_end());
+            step.at = began;
+            step.is_early = step.action.is_harmful() && began < started;
         }
         self.steps.sort_by_key(|step| step.at);
-        schedule
+        // Sorting may have put a step with a fixed time between a step and the one that it counts from.
+        let mut previous = running;
+        for step in &mut self.steps {
+            if let Start::AfterStrike(gap) = &mut step.start {
+                *gap = step.at.saturating_sub(previous);
+            }
+            previous = step.at;
+        }
     }
 
-    /// Whether the file leaves a step's moment to the defaults, or counts it from another step.
+    /// The longest renew interval of any client.
+    pub(super) fn renew_interval(&self, environment: &Environment) -> Option<Duration> {
+        let min_ttl = self.config.slowest().min_ttl.as_duration();
+        let herds = self.herds.iter().filter(|it| it.renews()).map(|it| it.renew_interval(min_ttl));
+        let sessions = self.ttls_of_sessions().chain(environment.ttl);
+        herds.chain(sessions.map(|ttl| third(ttl.max(min_ttl)))).max()
+    }
+
+    /// The longest default wait. Together they take at most half the TTL of a lease that nothing renews.
+    pub(crate) fn longest_wait(&self) -> Duration {
+        let min_ttl = self.config.slowest().min_ttl.as_duration();
+        let herds = self.herds.iter().filter(|it| !it.renews()).map(|it| it.ttl.as_duration());
+        let waits = self.steps.iter().filter(|it| matches!(it.start, Start::AfterEnd(_))).count();
+        share(herds.chain(self.ttls_of_grants()).map(|ttl| ttl.max(min_ttl)), 2 * (waits + 1))
+    }
+
+    pub(crate) fn pause(&self) -> Duration {
+        PAUSE.min(self.longest_wait())
+    }
+
+    /// When the last client of a herd has started.
+    pub(crate) fn running(&self) -> Duration {
+        self.herds.iter().map(|it| it.start + it.over).max().unwrap_or_default()
+    }
+
+    /// When the clients run and the steps are over, if no step has to wait for another.
+    pub(crate) fn steps_end(&self) -> Duration {
+        self.steps.iter().map(|it| it.at + it.time_to_end()).fold(self.running(), Duration::max)
+    }
+
+    /// Whether the time of any step counts from another.
     pub(crate) fn derives_moments(&self) -> bool {
-        self.ranges.as_ref().is_some_and(|it| !it.waits.is_empty())
+        self.steps.iter().any(|step| step.start != Start::Fixed)
     }
 
     /// Says when each step begins, over all seeds. The key is its position.
     pub(crate) fn describe_moments(&self) -> BTreeMap<Option<usize>, String> {
         let names = self.name_steps();
         let latest = self.highest().steps_by_position();
+        let last_rounds = [self, self.highest()]
+            .map(|it| BTreeMap::from_iter(it.steps.iter().map(|step| (step.position, step))));
         let mut moments = BTreeMap::new();
         let mut previous: Option<&ScriptStep> = None;
         for step in self.steps_by_position().into_values().filter(|step| !step.is_copy) {
-            let wait = self.ranges.as_ref().and_then(|it| it.waits.get(&step.position));
-            let moment = match wait.zip(previous) {
-                None => format!("at {}", between(step.at, latest[&step.position].at)),
-                Some((wait, previous)) => {
-                    self.describe_wait(*wait, step, (previous, &names[&previous.position]))
-                }
+            let highest = latest[&step.position];
+            let mut moment = match previous.filter(|_| step.start != Start::Fixed) {
+                None => format!("at {}", between(step.at, highest.at)),
+                Some(it) => describe_wait([step, highest], it, &names[&it.position]),
             };
+            let last = last_rounds.each_ref().map(|steps| steps[&step.position]);
+            if let more @ 1.. = last[0].round {
+                let wait = describe_wait(last, last[0], "the previous round");
+                moment += &format!("; then {more} more, each {wait}");
+            }
             moments.insert(step.position, moment);
             previous = Some(step);
         }
         moments
     }
 
-    fn describe_wait(
-        &self,
-        wait: Wait,
-        step: &ScriptStep,
-        (previous, name): (&ScriptStep, &str),
-    ) -> String {
-        let time = between(wait.least, wait.most);
-        let ends = previous.length().is_some_and(|length| length < LONGEST);
-        match (self.start_of(step), self.start_of(previous)) {
-            (Start::After(_), _) if wait.most.is_zero() => format!("together with {name}"),
-            (Start::After(_), _) => format!("{time} after {name} began"),
-            (_, Start::Omitted) if ends => format!("{time} after {name} is over"),
-            (_, Start::Omitted) => format!("{time} after {name}"),
-            (_, Start::Stated | Start::After(_)) => {
-                format!("{time} after the earlier steps are over and the clients are running")
-            }
-        }
-    }
-
-    /// Says from which step an expectation's `within` counts.
-    pub(crate) fn describe_within(&self, expect: &ScriptExpect) -> Option<String> {
-        let CheckTime::Within(least) = self.ranges.as_ref()?.omitted.check_time(expect.position)
-        else {
-            return None;
-        };
+    /// Says from what an expectation's time counts, unless that is fixed.
+    pub(crate) fn describe_check(&self, expect: &ScriptExpect) -> Option<String> {
         let highest = self.highest();
-        let time = between(least, highest.time_after_steps(&highest.expects[expect.position])?);
+        let time = gaps(expect.start, highest.expects[expect.position].start)?;
+        if let Start::AfterEnd(_) = expect.start {
+            return Some(format!("checked once a primary has served for {time} after the steps"));
+        }
         let last = self.steps.last()?.position;
         let step = if last == highest.steps.last()?.position {
             self.name_steps().remove(&last)?
@@ -197,11 +151,6 @@ impl Script {
             Some(_) => format!("checked for {time} from {step} on"),
             None => format!("checked {time} after {step}"),
         })
-    }
-
-    /// How long after the last step began an expectation's check ends.
-    pub(super) fn time_after_steps(&self, expect: &ScriptExpect) -> Option<Duration> {
-        expect.to.unwrap_or(expect.at).checked_sub(self.steps.last()?.at)
     }
 
     /// Gives each step a name of its own, such as "the second crash in line 4". The key is its position.
@@ -226,11 +175,34 @@ impl Script {
         }
         names
     }
+}
 
-    pub(super) fn start_of(&self, step: &ScriptStep) -> Start {
-        let of_step = self.ranges.as_ref().and_then(|it| it.omitted.of_step(step.position));
-        of_step.map_or(Start::Stated, |it| it.start)
+/// This part of the shortest of some times, or no limit if there are none.
+fn share(times: impl Iterator<Item = Duration>, parts: usize) -> Duration {
+    let parts = u32::try_from(parts).unwrap_or(u32::MAX);
+    times.min().map_or(Duration::MAX, |time| whole_millis(time / parts))
+}
+
+/// Says how long a step waits, given its lowest and its highest draw.
+fn describe_wait([step, highest]: [&ScriptStep; 2], previous: &ScriptStep, name: &str) -> String {
+    let time = gaps(step.start, highest.start).unwrap_or_default();
+    match (highest.start, previous.start) {
+        (Start::AfterStrike(Duration::ZERO), _) => format!("together with {name}"),
+        (Start::AfterStrike(_), _) => format!("{time} after {name} struck"),
+        (_, Start::AfterEnd(_)) if previous.time_to_end().is_zero() => {
+            format!("{time} after {name}")
+        }
+        (_, Start::AfterEnd(_)) => format!("{time} after {name} is over"),
+        _ => format!("{time} after the earlier steps are over and the clients are running"),
     }
+}
+
+fn gaps(lowest: Start, highest: Start) -> Option<String> {
+    let [one, other] = [lowest, highest].map(|start| match start {
+        Start::Fixed => None,
+        Start::AfterStrike(gap) | Start::AfterEnd(gap) => Some(gap),
+    });
+    Some(between(one.min(other)?, one.max(other)?))
 }
 
 impl ScriptStep {
@@ -239,8 +211,49 @@ impl ScriptStep {
         Some(self.action.recipe()?.hold?.0).filter(|hold| *hold < LONGEST)
     }
 
-    fn sets_up(&self) -> bool {
-        matches!(self.action, Instruction::Request { .. }) || self.action.recipe().is_some()
+    /// The range of the wait before this step, among clients that renew at this `interval`.
+    fn default_wait(&self, interval: Option<Duration>, longest: Duration, is_first: bool) -> Range {
+        let is_fault = self.action.is_harmful();
+        let is_call = !is_fault && (self.action.is_request() || self.action.recipe().is_some());
+        // The clients' renews bunch at their ticks, so the moments of a single interval would miss some phases.
+        let long = interval.filter(|_| !is_call).map(|interval| 4 * interval);
+        let most = long.unwrap_or(PAUSE).min(longest);
+        let least = match long {
+            Some(_) if is_first || !is_fault => whole_millis(most / 4),
+            _ if is_fault => Duration::ZERO,
+            _ => most,
+        };
+        Range::unnamed(least, most)
+    }
+
+    /// How long after it has struck the step is over. One that never ends holds up no other.
+    pub(crate) fn time_to_end(&self) -> Duration {
+        let length = if let Some(Fault::Trigger(spec)) = self.action.fault() {
+            let faults = spec.faults.iter().filter_map(Fault::span);
+            faults.chain(spec.hold).chain(spec.restart_after).max().map(|span| span.0)
+        } else {
+            self.length()
+        };
+        length.filter(|length| *length < LONGEST).unwrap_or_default()
+    }
+
+    /// Whether the step is only armed when it begins, and strikes at a later moment.
+    pub(crate) fn is_armed(&self) -> bool {
+        match self.action.fault() {
+            Some(Fault::Crash(Crash { when, .. })) => *when != CrashWhen::Now,
+            Some(Fault::Client(fault)) => fault.on.is_some(),
+            Some(Fault::Trigger(_) | Fault::FailSync { .. } | Fault::Lose { .. }) => true,
+            _ => matches!(self.action, Instruction::Inject(_)),
+        }
+    }
+
+    /// Whether the step strikes when a lease expires.
+    pub(crate) fn awaits_expiry(&self) -> bool {
+        match self.action.fault() {
+            Some(Fault::Trigger(spec)) => matches!(spec.on, Window::Expiry | Window::Deletion),
+            Some(Fault::Lose { loss, .. }) => *loss == Loss::Revokes,
+            _ => false,
+        }
     }
 
     fn noun(&self) -> &str {

@@ -13,9 +13,9 @@ use toml::Spanned;
 use toml::de::{DeArray, DeTable, DeValue};
 
 use super::check::{Diagnostic, MOST_MEMBERS, diagnostic};
-use super::omitted::{CheckTime, Omitted, Start};
+use super::omitted::{CheckTime, Omitted};
 use super::variables::{MAX_PLACEHOLDERS, Selector, Variables, placeholder, placeholder_position};
-use super::{PartName, Script, ScriptStep, Span, span};
+use super::{PartName, Script, ScriptStep, Span, Start, span};
 
 pub(super) type Value<'i> = Spanned<DeValue<'i>>;
 
@@ -35,7 +35,6 @@ pub(super) struct Extracted {
 /// Leaves values of a wrong type in place, for serde to report.
 pub(super) fn extract(document: &mut DeTable<'_>) -> Result<Extracted, Diagnostic> {
     let mut extracted = Extracted::default();
-    repeat_for_all(document);
     for step in tables(document, "step") {
         extracted.steps.push(of_step(step)?);
     }
@@ -233,7 +232,7 @@ pub(super) fn check_names(scenario: &Script, ending_line: usize) -> Result<(), (
     let earliest = |is_derived, at| if is_derived { Duration::MAX } else { at };
     let mut given = BTreeMap::new();
     for step in &scenario.steps {
-        let at = earliest(scenario.start_of(step) != Start::Stated, step.at);
+        let at = earliest(step.start != Start::Fixed, step.at);
         check_use(&given, step.line, at, &step.variables)?;
         for name in &step.variables.names {
             if let Some(ScriptStep { line, .. }) = given.insert(name, latest[&step.position]) {
@@ -245,7 +244,11 @@ pub(super) fn check_names(scenario: &Script, ending_line: usize) -> Result<(), (
         }
     }
     for expect in &scenario.expects {
-        let at = earliest(omitted.check_time(expect.position) != CheckTime::Stated, expect.at);
+        let at = earliest(
+            omitted.check_time(expect.position) != CheckTime::Stated(Start::Fixed)
+                || expect.start != Start::Fixed,
+            expect.at,
+        );
         check_use(&given, expect.line, at, &expect.variables)?;
     }
     scenario.ending.iter().try_for_each(|it| {
@@ -317,7 +320,7 @@ pub(super) fn tables<'t, 'i>(
     fields(parent, &[key]).into_iter().filter_map(as_table)
 }
 
-fn as_table<'t, 'i>(value: &'t mut Value<'i>) -> Option<&'t mut DeTable<'i>> {
+pub(super) fn as_table<'t, 'i>(value: &'t mut Value<'i>) -> Option<&'t mut DeTable<'i>> {
     if let DeValue::Table(table) = value.get_mut() { Some(table) } else { None }
 }
 

@@ -1,17 +1,13 @@
 //! The notes that follow from a file's text: where its runs differ from what its author may assume.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use lessor::{Config, MemberId};
 
-use super::omitted::Start;
 use super::recipe::CLIENTS;
 use super::trigger::RoleFilter;
 use super::variables::Selector;
-use super::{
-    Condition, Fault, LONGEST, NetworkSettings, Origin, PartName, Script, ScriptStep, Span,
-};
+use super::{Condition, Fault, NetworkSettings, Origin, PartName, Script, ScriptStep, Span, Start};
 
 impl Script {
     /// All notes, except those on a raised TTL and on a move to another log. Call it before the draw.
@@ -19,7 +15,6 @@ impl Script {
         let mut notes = Vec::from_iter(self.describe_spared_herds());
         // A saved failure replays one run, and asks no question.
         if !self.may_miss {
-            notes.extend(self.describe_cut_fault());
             notes.extend(self.describe_early_fault());
             notes.extend(self.describe_cut_hold());
             let is_about_clients = self
@@ -102,26 +97,6 @@ impl Script {
         notes
     }
 
-    fn describe_cut_fault(&self) -> Option<String> {
-        let ending = self.ending.as_ref()?.at;
-        let highest = self.highest();
-        let last_check = highest.expects.iter().map(|it| it.to.unwrap_or(it.at)).max()?;
-        let is_stated = self.ranges.as_ref().is_none_or(|it| !it.omitted.ending_at);
-        let is_cut = |step: &&ScriptStep| {
-            step.action.is_fault()
-                && step.at < ending
-                && step.length().is_some_and(|it| it < LONGEST && step.at + it > ending)
-        };
-        let step =
-            highest.steps.iter().find(is_cut).filter(|_| is_stated && last_check > ending)?;
-        Some(format!(
-            "the ending at {} cuts the `{}` in line {} short; leave out `ending`, `duration` and each `at`",
-            Span(ending),
-            step.action.name(),
-            step.line,
-        ))
-    }
-
     fn describe_spared_links(&self) -> Option<String> {
         let has_noise =
             self.steps.iter().any(|it| matches!(it.action.fault(), Some(Fault::Noise { .. })));
@@ -132,12 +107,9 @@ impl Script {
         ))
     }
 
-    /// Finds a fault whose stated time precedes the start of some clients, which the file has left to the defaults.
+    /// Finds a fault that comes while a user's program starts. A test may well ask about that.
     fn describe_early_fault(&self) -> Option<String> {
-        let ranges = self.ranges.as_ref()?;
-        let herds = self.herds.iter().zip(&ranges.omitted.over).filter(|(_, omitted)| **omitted);
-        let starts = herds.filter(|(it, _)| it.leases > 1).map(|(it, _)| it.start + it.over);
-        let running = starts.fold(ranges.environment.start_up, Duration::max);
+        let running = self.ranges.as_ref()?.environment.start_up;
         let step = self.steps.iter().find(|it| it.action.is_harmful() && it.at < running)?;
         Some(format!(
             "the `{}` in line {} can come before all clients are running, at {}; leave out each `at`",
@@ -172,18 +144,20 @@ impl Script {
             let is_spread = herd.leases > 1 && 2 * highest.over >= interval;
             let is_drawn =
                 highest.start != herd.start || highest.renew_interval(min_ttl) != interval;
-            herd.describe_client().is_some() && !is_spread && !is_drawn
+            herd.renews() && !is_spread && !is_drawn
         });
         let herds = herds.map(|(herd, _)| (&*herd.name, herd.start));
         let recipes = self.steps.iter().filter(|it| is_fixed(it) && *it == latest[&it.position]);
         let recipes =
             recipes.filter_map(|it| Some((CLIENTS[it.action.recipe()?.client()?], it.at)));
         let (client, start) = herds.chain(recipes).next()?;
-        let step =
-            self.steps.iter().find(|it| it.action.is_harmful() && it.at > start && is_fixed(it))?;
-        let at = match self.start_of(step) {
-            Start::After(gap) => format!("+{}", Span(gap)),
-            Start::Stated | Start::Omitted => Span(step.at).to_string(),
+        let step = self
+            .first_rounds()
+            .find(|it| it.action.is_harmful() && it.at > start && is_fixed(it))?;
+        let at = match step.start {
+            Start::Fixed => Span(step.at).to_string(),
+            Start::AfterStrike(gap) => format!("+{}", Span(gap)),
+            Start::AfterEnd(_) => return None,
         };
         Some(format!(
             "with at = \"{at}\" in line {}, every seed hits {} at the same moment between its renews; give a range, or leave out `duration` and each `at`",

@@ -5,16 +5,21 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use toml::Spanned;
-use toml::de::{DeTable, DeValue};
+use toml::de::{DeArray, DeTable, DeValue};
 
 use super::check::{Diagnostic, diagnostic};
-use super::notation::{NUMBERS, actions, fields, number_of, repeat_for_all, tables};
-use super::{LONGEST, RAFT_ELECTION_TIMEOUT, Span, span};
+use super::notation::{
+    NUMBERS, Value, actions, as_table, fields, number_of, repeat_for_all, tables,
+};
+use super::{LONGEST, RAFT_ELECTION_TIMEOUT, Span, Start, span};
+
+/// The most steps that `repeat` may leave a file with.
+const MOST_STEPS: usize = 300_000;
 
 /// The lists are in the order of the file.
 #[derive(Debug, Default)]
 pub(super) struct Omitted {
-    /// Whether the file leaves out any key of these.
+    /// Whether the file leaves out any key whose default may depend on the environment or the seed.
     pub(super) any: bool,
     pub(super) members: bool,
     pub(super) log: bool,
@@ -30,27 +35,20 @@ pub(super) struct Omitted {
 
 #[derive(Debug)]
 pub(super) struct OmittedOfStep {
-    pub(super) start: Start,
+    pub(super) start: Option<Start>,
     /// The key of a length that the step leaves out, and that therefore outlasts any run.
     pub(super) endless: Option<&'static str>,
-}
-
-/// What a step's `at` says.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Start {
-    Stated,
-    /// This long after the previous step began.
-    After(Duration),
-    Omitted,
+    /// The round of a `repeat`, and the position of the same step in the first round.
+    pub(super) round: usize,
+    pub(super) first: usize,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum CheckTime {
-    Stated,
-    AtTheEnd,
+    Stated(Start),
+    /// At one instant.
+    Omitted,
     Throughout,
-    /// This long after the last step began, or throughout that time.
-    Within(Duration),
 }
 
 impl Omitted {
@@ -59,10 +57,11 @@ impl Omitted {
         let mut omitted = Self::default();
         omitted.of_cluster(document, members);
         repeat_for_all(document);
-        for step in tables(document, "step") {
-            let start = omitted.of_start(step)?;
-            let endless = actions(step).find_map(|(name, action)| omitted.of_action(name, action));
-            omitted.steps.push(OmittedOfStep { start, endless });
+        if let Some(DeValue::Array(steps)) = document.get_mut("step").map(Spanned::get_mut) {
+            let written = Vec::from_iter(std::mem::replace(steps, DeArray::new()));
+            for copies in written.chunk_by(|one, next| one.span() == next.span()) {
+                omitted.add_rounds(copies, steps)?;
+            }
         }
         for herd in tables(document, "herd") {
             omitted.refuse_times(herd, &["until"], "remove it")?;
@@ -77,7 +76,7 @@ impl Omitted {
         }
         for ending in tables(document, "ending") {
             omitted.refuse_times(ending, &["at"], "remove it")?;
-            omitted.ending_at = omitted.insert(ending, "at", time(Duration::ZERO));
+            omitted.ending_at = insert(ending, "at", time(Duration::ZERO));
         }
         omitted.duration = omitted.insert(document, "duration", time(LONGEST));
         Ok(omitted)
@@ -88,7 +87,7 @@ impl Omitted {
     }
 
     pub(super) fn check_time(&self, position: usize) -> CheckTime {
-        self.expects.get(position).copied().unwrap_or(CheckTime::Stated)
+        self.expects.get(position).copied().unwrap_or(CheckTime::Stated(Start::Fixed))
     }
 
     fn of_cluster(&mut self, document: &mut DeTable<'_>, mut members: u8) {
@@ -117,27 +116,66 @@ impl Omitted {
         self.members = self.insert(document, "members", members.into_inner());
     }
 
-    fn of_start(&mut self, step: &mut DeTable<'_>) -> Result<Start, Diagnostic> {
-        let Some(gap) = word(step, "at").and_then(|at| at.strip_prefix('+')).map(span::parse)
-        else {
+    /// Appends each round of one step of the file. `copies` has that step once for each member that it hits.
+    fn add_rounds<'i>(
+        &mut self,
+        copies: &[Value<'i>],
+        steps: &mut DeArray<'i>,
+    ) -> Result<(), Diagnostic> {
+        // A fault has the same name, and is a table.
+        let repeat = copies[0].get_ref().get("repeat").filter(|it| !it.get_ref().is_table());
+        let rounds = repeat.map_or(Ok(1), |it| rounds(it, steps.len(), copies.len()))?;
+        let first = self.steps.len();
+        for round in 0..rounds {
+            for (number, mut copy) in copies.iter().cloned().enumerate() {
+                if let Some(step) = as_table(&mut copy) {
+                    let mut start = self.of_start(step)?;
+                    if let Some(repeat) = repeat {
+                        if start == Some(Start::Fixed) {
+                            let message = "`repeat` needs a time that counts from the previous round; write at = \"+5s\", or no `at`";
+                            return Err(diagnostic(repeat.span(), message));
+                        }
+                        step.remove("repeat");
+                    }
+                    if number > 0 && start != Some(Start::Fixed) {
+                        start = Some(Start::AfterStrike(Duration::ZERO));
+                    }
+                    // A name stands for the member of the last round.
+                    if round + 1 < rounds {
+                        step.remove("as");
+                    }
+                    let endless = actions(step).find_map(|(name, it)| self.of_action(name, it));
+                    self.steps.push(OmittedOfStep { start, endless, round, first: first + number });
+                }
+                steps.push(copy);
+            }
+        }
+        Ok(())
+    }
+
+    fn of_start(&mut self, step: &mut DeTable<'_>) -> Result<Option<Start>, Diagnostic> {
+        let start = if let Some(wait) = step.remove("wait") {
+            if step.contains_key("at") {
+                return Err(diagnostic(
+                    wait.span(),
+                    "a step has `at` or `wait`, not both; remove one",
+                ));
+            }
+            Start::AfterEnd(length("wait", &wait)?)
+        } else if let Some(gap) = word(step, "at").and_then(|at| at.strip_prefix('+')) {
+            let message = format!("`at` must be `+` and then {}", span::FORM);
+            Start::AfterStrike(
+                span::parse(gap).ok_or_else(|| diagnostic(step["at"].span(), message))?,
+            )
+        } else {
             let remedy = "remove it, write at = \"+5s\" to count from the previous step, put this step first";
             self.refuse_times(step, &["at"], remedy)?;
             self.step_at = self.insert(step, "at", time(Duration::ZERO));
-            return Ok(if self.step_at { Start::Omitted } else { Start::Stated });
+            return Ok((!self.step_at).then_some(Start::Fixed));
         };
-        let at = step.get_mut("at").expect("it was read above");
-        let message = match gap {
-            _ if self.steps.is_empty() => {
-                "an `at` with `+` counts from the previous step, but this is the first; remove the `+`, or the `at`".to_owned()
-            }
-            None => format!("`at` must be `+` and then {}", span::FORM),
-            Some(gap) => {
-                *at.get_mut() = time(Duration::ZERO);
-                self.any = true;
-                return Ok(Start::After(gap));
-            }
-        };
-        Err(diagnostic(at.span(), message))
+        step.remove("at");
+        insert(step, "at", time(Duration::ZERO));
+        Ok(Some(start))
     }
 
     /// Returns the key of the action's length, if the action lacks it.
@@ -153,31 +191,31 @@ impl Omitted {
         self.insert(action, key, time(LONGEST)).then_some(key)
     }
 
-    fn of_expectation(&mut self, expect: &mut DeTable<'_>) -> Result<CheckTime, Diagnostic> {
+    fn of_expectation(&self, expect: &mut DeTable<'_>) -> Result<CheckTime, Diagnostic> {
         let has = |keys: &[&str]| keys.iter().any(|key| expect.contains_key(*key));
         let is_stated = has(&["at", "from", "to"]);
-        let check_time = match expect.get("within") {
-            None if is_stated => return Ok(CheckTime::Stated),
-            None if has(&["holders_at_most", "every"]) => CheckTime::Throughout,
-            None => CheckTime::AtTheEnd,
-            Some(within) if is_stated || has(&["every"]) || self.steps.is_empty() => {
-                let message = "`within` counts from the last step, so it needs a step, and no `at`, `from`, `to` or `every`";
-                return Err(diagnostic(within.span(), message));
+        let check_time = match (expect.get("within"), expect.get("wait")) {
+            (None, None) if is_stated => return Ok(CheckTime::Stated(Start::Fixed)),
+            (None, None) if has(&["holders_at_most", "every"]) => CheckTime::Throughout,
+            (None, None) => CheckTime::Omitted,
+            (None, Some(wait)) if !is_stated && !has(&["every"]) => {
+                CheckTime::Stated(Start::AfterEnd(length("wait", wait)?))
             }
-            Some(within) => {
-                let invalid =
-                    || diagnostic(within.span(), format!("`within` must be {}", span::FORM));
-                CheckTime::Within(
-                    within.get_ref().as_str().and_then(span::parse).ok_or_else(invalid)?,
-                )
+            (Some(within), None) if !is_stated && !has(&["every"]) && !self.steps.is_empty() => {
+                CheckTime::Stated(Start::AfterStrike(length("within", within)?))
+            }
+            (Some(time), _) | (_, Some(time)) => {
+                let message = "this time counts from the last step, so it needs a step, and no other time or `every`";
+                return Err(diagnostic(time.span(), message));
             }
         };
         expect.remove("within");
+        expect.remove("wait");
         if check_time == CheckTime::Throughout {
-            self.insert(expect, "from", time(Duration::ZERO));
-            self.insert(expect, "to", time(Duration::from_millis(1)));
+            insert(expect, "from", time(Duration::ZERO));
+            insert(expect, "to", time(Duration::from_millis(1)));
         } else {
-            self.insert(expect, "at", time(Duration::ZERO));
+            insert(expect, "at", time(Duration::ZERO));
         }
         Ok(check_time)
     }
@@ -199,20 +237,40 @@ impl Omitted {
         Err(diagnostic(value.span(), message))
     }
 
-    /// Returns whether the key was absent.
+    /// Adds a key with a default that may vary, and returns whether it was absent.
     fn insert<'i>(
         &mut self,
         table: &mut DeTable<'i>,
         key: &'static str,
         value: DeValue<'i>,
     ) -> bool {
-        let is_absent = !table.contains_key(key);
-        if is_absent {
-            table.insert(Spanned::new(0..0, key.into()), Spanned::new(0..0, value));
-        }
+        let is_absent = insert(table, key, value);
         self.any |= is_absent;
         is_absent
     }
+}
+
+/// Adds a key, and returns whether it was absent.
+fn insert<'i>(table: &mut DeTable<'i>, key: &'static str, value: DeValue<'i>) -> bool {
+    let is_absent = !table.contains_key(key);
+    if is_absent {
+        table.insert(Spanned::new(0..0, key.into()), Spanned::new(0..0, value));
+    }
+    is_absent
+}
+
+fn length(key: &str, value: &Value<'_>) -> Result<Duration, Diagnostic> {
+    let length = value.get_ref().as_str().and_then(span::parse);
+    length.ok_or_else(|| diagnostic(value.span(), format!("`{key}` must be {}", span::FORM)))
+}
+
+/// Reads a `repeat` that follows this many `steps`, and adds this many `copies` in each round.
+fn rounds(repeat: &Value<'_>, steps: usize, copies: usize) -> Result<usize, Diagnostic> {
+    let most = MOST_STEPS.saturating_sub(steps) / copies;
+    let rounds = number_of(repeat).and_then(|it| usize::try_from(it.0).ok());
+    rounds.filter(|rounds| (1..=most).contains(rounds)).ok_or_else(|| {
+        diagnostic(repeat.span(), format!("`repeat` is the number of rounds, from 1 to {most}"))
+    })
 }
 
 /// Whether a recipe keeps its lock unless it has a `hold`.

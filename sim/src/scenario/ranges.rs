@@ -1,7 +1,6 @@
 //! Durations that the seed draws. A script with ranges holds their lower ends, and keeps its text. A seed puts its
 //! values into that text's document, and parses it again, so that whatever follows from a duration follows the draw.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
@@ -12,7 +11,6 @@ use toml::de::{DeTable, DeValue};
 
 use super::check::{self, Diagnostic, diagnostic};
 use super::file::Head;
-use super::moments::Wait;
 use super::notation::{Value, elements};
 use super::omitted::{CheckTime, Omitted};
 use super::{
@@ -29,8 +27,6 @@ pub(crate) struct Ranges {
     /// The scenario with the upper end of each range.
     pub(super) highest: Script,
     pub(super) omitted: Omitted,
-    /// The wait before each step without a fixed time, over all draws. The key is its position.
-    pub(super) waits: BTreeMap<Option<usize>, Wait>,
     pub(super) environment: Environment,
 }
 
@@ -110,12 +106,12 @@ impl Script {
         let time = self.ranges.as_ref().map(|it| it.omitted.check_time(expect.position));
         let write = |script: &Self| {
             let expect = &script.expects[expect.position];
-            let within = match time {
-                None | Some(CheckTime::Stated) => return expect.in_words(),
-                Some(CheckTime::Within(_)) => script.time_after_steps(expect),
-                Some(CheckTime::AtTheEnd | CheckTime::Throughout) => None,
-            };
-            write::short_expectation(expect, within).inline()
+            match time {
+                None | Some(CheckTime::Stated(_)) => expect.in_words(),
+                Some(CheckTime::Omitted | CheckTime::Throughout) => {
+                    write::expectation_without_time(expect).inline()
+                }
+            }
         };
         join(&write(self), &write(self.highest()))
     }

@@ -31,7 +31,8 @@ pub(super) enum Action {
 }
 
 static FIELDS: LazyLock<Vec<&'static str>> = LazyLock::new(|| {
-    [&["at"], Ask::VARIANTS, Fault::VARIANTS, &Activity::NAMES.concat(), &["inject"]].concat()
+    [&["at", "wait"], Ask::VARIANTS, Fault::VARIANTS, &Activity::NAMES.concat(), &["inject"]]
+        .concat()
 });
 
 impl<'de> Deserialize<'de> for Step {
@@ -53,7 +54,7 @@ impl<'de> Visitor<'de> for StepVisitor {
         let mut at = None;
         let mut actions = Vec::new();
         while let Some(Field { name, location }) = map.next_key()? {
-            let action = if name == "at" {
+            let action = if ["at", "wait"].contains(&name) {
                 at = Some(map.next_value()?);
                 continue;
             } else if name == "inject" {

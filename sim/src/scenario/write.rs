@@ -15,7 +15,7 @@ use super::check::{DELAYS, default_offset};
 use super::span::{Span, SpanOrOff};
 use super::{
     AnswerKind, Clocks, Condition, Disks, Ending, Herd, Instruction, LockHolders, MemberClock,
-    NetworkSettings, Origin, PartName, Policy, SCHEMA, Script, ScriptExpect, ScriptStep,
+    NetworkSettings, Origin, PartName, Policy, SCHEMA, Script, ScriptExpect, ScriptStep, Start,
 };
 
 /// The comment at the top of the file.
@@ -44,6 +44,7 @@ pub(super) fn to_toml(scenario: &Script) -> String {
         .field_unless("twins", scenario.twins, &false)
         .field_unless("commits_twice", scenario.commits_twice, &false)
         .field_unless("forwards", scenario.forwards, &(scenario.host == PartName::DRIVER))
+        .field_unless("retries", scenario.retries, &true)
         .field("members", scenario.members)
         .span("duration", scenario.duration)
         .field("times_from", quoted(times_from))
@@ -191,7 +192,13 @@ fn log(scenario: &Script) -> Fields {
 }
 
 fn step(step: &ScriptStep) -> Fields {
-    let mut fields = Fields::default().span("at", step.at);
+    let mut fields = match step.start {
+        Start::Fixed => Fields::default().span("at", step.at),
+        Start::AfterStrike(gap) => {
+            Fields::default().field("at", quoted(&format!("+{}", Span(gap))))
+        }
+        Start::AfterEnd(gap) => Fields::default().span("wait", gap),
+    };
     fields.0.push(action(step));
     match &step.variables.names[..] {
         [] => fields,
@@ -302,15 +309,18 @@ fn herd(herd: &Herd) -> Fields {
 }
 
 pub(super) fn expectation(expect: &ScriptExpect) -> Fields {
-    let times = match expect.to {
-        None => Fields::default().span("at", expect.at),
-        Some(to) => Fields::default().span("from", expect.at).span("to", to),
+    let none = Fields::default();
+    let times = match (expect.start, expect.to) {
+        (Start::AfterStrike(gap), _) => none.span("within", gap),
+        (Start::AfterEnd(gap), _) => none.span("wait", gap),
+        (Start::Fixed, None) => none.span("at", expect.at),
+        (Start::Fixed, Some(to)) => none.span("from", expect.at).span("to", to),
     };
     condition(times, expect)
 }
 
-pub(super) fn short_expectation(expect: &ScriptExpect, within: Option<Duration>) -> Fields {
-    condition(Fields::default().maybe("within", within.map(span)), expect)
+pub(super) fn expectation_without_time(expect: &ScriptExpect) -> Fields {
+    condition(Fields::default(), expect)
 }
 
 fn condition(times: Fields, expect: &ScriptExpect) -> Fields {

@@ -67,7 +67,7 @@ impl Runner {
             warn(&text);
         }
         for (_, checked) in &outcome.results.expectations {
-            if let Status::Met { caveat: Some(why) } | Status::Skipped { why } = &checked.status {
+            if let Status::Skipped { why } = &checked.status {
                 warn(&format!("{}: an expectation shows nothing, since {why}", file.display()));
             }
         }

@@ -1,5 +1,6 @@
 //! Runs a user's scenario files on their application: one on each seed, or a saved one once.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
@@ -11,9 +12,11 @@ use crate::campaign::answers::Answer;
 use crate::campaign::results::FileResults;
 use crate::campaign::summary::Summary;
 use crate::generate::{Survey, kind_of};
+use crate::host::lock;
 use crate::model::text::count;
 use crate::record::fulfilment::{Checked, Status};
 use crate::scenario::{Condition, Environment, PartName, Script, ScriptStep, Span};
+use crate::world::UNSERVED;
 
 /// The short form waits for several TTLs, so a longer one would make a seed take minutes.
 const LONGEST_ASSUMED_TTL: Duration = Duration::from_secs(600);
@@ -29,6 +32,8 @@ pub(super) struct Question {
     invariants: Vec<Invariant>,
     /// The last of its expectations are the invariants.
     results: Mutex<FileResults<usize>>,
+    /// The lines of the requests that no seed has served, by position.
+    unserved: Mutex<BTreeMap<usize, usize>>,
 }
 
 pub(super) struct Invariant {
@@ -41,6 +46,7 @@ impl Question {
         let mut results = self.results();
         results.tally += 1;
         results.count(&self.file, outcome.seed, &outcome.results);
+        lock(&self.unserved).retain(|position, _| !outcome.results.effective.contains(position));
         let title = outcome.property.as_ref().map(|(_, title)| title);
         let violated = self.invariants.iter().position(|it| Some(&it.name) == title);
         let first = results.expectations.len() - self.invariants.len();
@@ -50,7 +56,7 @@ impl Question {
             let status = if violated == Some(number) {
                 Status::Missed
             } else if outcome.summary.is_complete && is_reached {
-                Status::Met { caveat: None }
+                Status::Met
             } else {
                 Status::Skipped { why: "another failure had ended the run".to_owned() }
             };
@@ -81,9 +87,11 @@ impl Question {
         let lines = Summary { file: &results, script: &self.file, seeds: results.tally, example }
             .text(true);
         let seeds = count(results.tally, "seed", "seeds");
-        let text = format!("{} on {}, {seeds}\n{lines}", results.file, results.log);
+        let mut text = format!("{} on {}, {seeds}\n{lines}", results.file, results.log);
+        let unserved = lock(&self.unserved);
+        text.extend(unserved.values().map(|line| format!("  line {line}: {UNSERVED}\n")));
         print!("{text}");
-        if results.is_vacuous() && !is_replay {
+        if (results.is_vacuous() || !unserved.is_empty()) && !is_replay {
             Err(Failure::other(format!("vacuous: {text}")))
         } else {
             Ok(())
@@ -116,7 +124,11 @@ impl Runner {
             text: format!("invariant {name:?}"),
             ..Answer::default()
         }));
-        self.question = Some(Question { file, fingerprint, invariants, results: results.into() });
+        let requests = file.steps.iter().filter(|it| !it.is_fallible() && !file.may_miss);
+        let unserved =
+            Mutex::new(requests.filter_map(|it| Some((it.position?, it.line))).collect());
+        let results = results.into();
+        self.question = Some(Question { file, fingerprint, invariants, results, unserved });
         Ok(())
     }
 

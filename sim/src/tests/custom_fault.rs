@@ -157,7 +157,7 @@ fn custom_fault_injects_each_kind_as_a_step_does() {
         ("flap", "member = 1, down = '1s', up = '1s', for = '3s'", modelled, 1),
         ("full-spool", "member = 1", on_raft, 0),
         ("late-commit", "member = 1, for = '2s'", modelled, 1),
-        ("lose-lock", "member = 1, for = '2s'", modelled, 1),
+        ("lose-lock", "member = 1, for = '4s'", modelled, 1),
         ("refuse", "member = 1, for = '2s'", on_raft, 0),
         ("reset", "member = 1", on_raft, 1),
         ("throttle", "member = 1, bytes_per_second = 9000, for = '2s'", on_raft, 1),

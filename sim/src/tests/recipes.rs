@@ -105,7 +105,8 @@ fn bare_recipes_step_shrinks_to_one_operation() {
     let shrunk = shrink_by(&drawn, &acquires);
     let [step] = &shrunk.steps[..] else { panic!("{}", shrunk.to_toml()) };
     let text = step.action_in_words();
-    assert!(text.starts_with("recipe = ") && text.matches(" = ").count() == 2, "{text}");
+    // Without a `hold` or a `release`, a lock would be held until the end.
+    assert!(text.starts_with("recipe = ") && text.matches(" = ").count() == 3, "{text}");
 }
 
 #[test]

@@ -38,7 +38,8 @@ fn continuation_diverges_at_fork() {
     let scenario = generate(5);
     let at = scenario.duration / 2;
     let fork = |seed| {
-        let options = Options { fork: Some(Fork { at, seed }), ..Options::default() };
+        let options =
+            Options { fork: Some(Fork { at, seed, skips_harm: false }), ..Options::default() };
         testbed.replay_with(&scenario, &options).trace
     };
     let run = testbed.replay(&scenario).trace;

@@ -30,10 +30,16 @@ impl World {
         self.heal_core();
     }
 
+    /// Whether a step of the scenario, or of an injector, injects a fault after this time.
+    pub(super) fn has_fault_after(&self, at: Duration) -> bool {
+        let mut steps = self.scenario.steps.iter().chain(self.steps.added());
+        steps.any(|step| step.at > at && step.action.is_primitive_fault())
+    }
+
     /// Ends the faults of steps after the ending, and those that would outlast any audit.
     pub(super) fn heal_for_audit(&mut self) {
         let healed = self.scenario.ending.as_ref().map_or(Duration::ZERO, |ending| ending.at);
-        if self.steps.has_fault_after(healed) {
+        if self.has_fault_after(healed) {
             self.heal_core();
         }
         // A log that is slower than the request timeout lets no request succeed.

@@ -236,12 +236,11 @@ impl World {
         self.emit(Some(member), Kind::Down { all: all_down && self.machines.len() > 1 });
         self.log.consensus_mut().crash(self.run.now(), member);
         self.update_health();
-        if let Some(downtime) =
-            self.steps.take_downtime(member, self.machines.storage(member).pending_crash())
-        {
-            let due = Due::Restart(member, self.process_number(member));
-            self.agenda.plan(self.now().saturating_add(downtime), due);
+        let armed = self.machines.storage(member).pending_crash();
+        if let Some(end) = self.steps.take_downtime(self.run.now(), member, armed) {
+            self.agenda.plan(end, Due::Restart(member, self.process_number(member)));
         }
+        self.follow_story();
         if !self.allows_faults() {
             self.agenda.plan(self.now() + RESTART_DELAY, Due::Revive(member));
         }

@@ -119,6 +119,7 @@ impl World {
             && self.log.leader().is_none()
             && let Some(Activity::Vote { term, candidate }) = packet.activity()
         {
+            self.observers.recorder_mut().vote(self.run.now(), term, candidate);
             self.check(Some(from), Kind::Voted { member: from, term, candidate });
         }
         (packet, link)

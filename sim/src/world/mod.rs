@@ -9,7 +9,7 @@ use lessor::{Config, Instant, MemberId};
 
 use self::audit::resources::Levels;
 use self::clients::Clients;
-use self::parts::agenda::{Agenda, Due};
+use self::parts::agenda::{Agenda, ClientDue, Due};
 use self::parts::calls::{Caller, Calls};
 use self::parts::deployment::Deployment;
 use self::parts::expectations::Expectations;
@@ -23,13 +23,14 @@ use self::parts::observers::Observers;
 use self::parts::roles::Roles;
 use self::parts::run::{Phase, Run};
 use self::parts::steps::{Steps, Task};
+use self::story::Story;
 use crate::env::lessee::Lessee;
 use crate::judge::parts::Parts;
 use crate::judge::{Event, Finding, Kind, Registry, Role, Topic};
 use crate::record::events::Detail;
 use crate::record::recorder::WithRole;
 use crate::record::trace::{Focus, Line};
-use crate::scenario::{Condition, Origin, Script};
+use crate::scenario::{Condition, Origin, Script, Start};
 
 mod audit;
 mod clients;
@@ -51,6 +52,7 @@ mod report;
 mod requests;
 mod roles;
 mod store;
+mod story;
 mod streams;
 mod tap;
 #[cfg(test)]
@@ -69,6 +71,9 @@ pub(crate) use self::reopen::Recovered;
 #[cfg(feature = "cli")]
 pub(crate) use self::report::REQUIREMENTS;
 
+pub(crate) const UNSERVED: &str =
+    "no member served it; let the faults end, or state the `answer` that you expect";
+
 /// A scenario that is being run.
 pub(crate) struct World {
     scenario: Script,
@@ -81,6 +86,7 @@ pub(crate) struct World {
     deployment: Deployment,
 
     steps: Steps,
+    story: Option<Story>,
     expectations: Expectations,
     roles: Roles,
     faults: Faults,
@@ -107,6 +113,7 @@ impl World {
             network: Network::new(scenario),
             deployment: Deployment::new(scenario),
             steps: Steps::new(scenario),
+            story: None,
             expectations: Expectations::default(),
             roles: Roles::new(scenario.seed),
             faults: Faults::default(),
@@ -138,19 +145,20 @@ impl World {
     }
 
     fn plan_scenario(&mut self) {
-        let scenario = &self.scenario;
-        for (number, at) in self.steps.times().enumerate() {
-            self.agenda.plan(at, Due::Step(number));
-        }
-        self.expectations = Expectations::new(scenario);
-        for (number, expect) in scenario.expects.iter().enumerate() {
-            if !matches!(expect.condition, Condition::Expired { .. }) {
-                self.agenda.plan(expect.at, Due::Expect(number));
-                if let Some(to) = expect.to {
-                    self.agenda.plan(to, Due::ExpectEnds(number));
-                }
+        for (number, step) in self.scenario.steps.iter().enumerate() {
+            if step.start == Start::Fixed {
+                self.agenda.plan(step.at, Due::Step(number));
             }
         }
+        self.expectations = Expectations::new(&self.scenario);
+        for number in 0..self.scenario.expects.len() {
+            if self.scenario.expects[number].start == Start::Fixed {
+                self.plan_expectation(number);
+            }
+        }
+        self.story = Story::new(&self.scenario, self.observers.fulfilment_mut().origin);
+        self.follow_story();
+        let scenario = &self.scenario;
         let rate = scenario.clocks.lessees_ppm;
         for herd in &scenario.herds {
             for (at, lessee) in Lessee::herd(herd, rate) {
@@ -163,6 +171,28 @@ impl World {
         }
         if let Some(ending) = &scenario.ending {
             self.agenda.plan(ending.at, Due::Ending);
+        }
+    }
+
+    fn plan_expectation(&mut self, number: usize) {
+        let expect = &self.expectations[number].expect;
+        if !matches!(expect.condition, Condition::Expired { .. }) {
+            self.agenda.plan(expect.at, Due::Expect(number));
+            if let Some(to) = expect.to {
+                self.agenda.plan(to, Due::ExpectEnds(number));
+            }
+        }
+    }
+
+    /// The time of a timer that the [story](story) may have postponed.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the others keep their times")]
+    fn time_of(&self, due: &Due) -> Option<Duration> {
+        match *due {
+            Due::Expect(number) => Some(self.expectations[number].expect.at),
+            Due::ExpectEnds(number) => self.expectations[number].expect.to,
+            Due::Ending => self.scenario.ending.as_ref().map(|ending| ending.at),
+            Due::Client(ClientDue::Finish) => self.story.as_ref().map(|_| self.finish_at()),
+            _ => None,
         }
     }
 
@@ -266,9 +296,17 @@ impl World {
         while !self.has_ended()
             && let Some(due) = self.agenda.pop_due(self.now())
         {
+            if let Some(later) = self.time_of(&due).filter(|time| *time > self.now()) {
+                self.agenda.plan(later, due);
+                continue;
+            }
             match due {
                 Due::FirstPrimary(waited) => self.await_first_primary(waited),
-                Due::Step(step) => self.step(step),
+                Due::Step(step) => {
+                    self.step(step);
+                    self.follow_story();
+                }
+                Due::Story => self.follow_story(),
                 Due::Expect(number) => self.begin_expectation(number),
                 Due::ExpectEnds(number) => self.end_expectation(number),
                 Due::HerdClient(_) | Due::Retry(_) if self.run.phase() == Phase::Audit => {}
@@ -364,13 +402,23 @@ impl World {
         if !self.resolve_step(step) {
             return;
         }
-        match self.steps.start(step, self.allows_faults()) {
+        if self.steps.is_optional_harm(step) && self.run.skips_harm(self.scenario.steps[step].at) {
+            self.faults.outcomes.begin(self.run.now(), step, None, 1);
+            self.faults.outcomes.record_effect(step);
+            return self.steps.set_end(step, self.now() + self.scenario.steps[step].time_to_end());
+        }
+        let timeout = self.client_timeout();
+        match self.steps.start(self.now(), step, self.allows_faults(), timeout) {
             None => return,
             Some(Task::Inject(injection)) => return self.start_custom(step, &injection),
             Some(Task::Operation(operation)) => return self.start_operation(step, &operation),
             Some(Task::Request(to)) => {
                 self.faults.outcomes.begin(self.run.now(), step, None, 1);
-                self.faults.outcomes.record_effect(step);
+                if self.steps.must_be_served(step) {
+                    self.faults.outcomes.explain(step, UNSERVED);
+                } else {
+                    self.faults.outcomes.record_effect(step);
+                }
                 self.send_request(Caller::Step(step), to, self.steps.request(step), false);
             }
             Some(Task::Fault(fault)) if !fault.kind().is_primitive() => {

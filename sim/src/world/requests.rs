@@ -31,7 +31,9 @@ impl World {
         } else {
             None
         };
-        let target = to.or(in_turn).or(self.leader_or_any());
+        // A standalone member that was demoted leads nothing, and waits for its promotion.
+        let alone = (self.scenario.members == 1 && is_local(&request)).then_some(MemberId(1));
+        let target = to.or(in_turn).or(self.leader_or_any()).or(alone);
         let call = self.calls.next_id();
         let origin = self.origin(caller);
         self.emit(target, Kind::Asked { call, by: origin.asker(""), request: &request, again });
@@ -70,9 +72,19 @@ impl World {
 
     /// Sends a step's request again.
     pub(super) fn retry_step(&mut self, step: usize) {
-        let to = self
-            .resolve(self.steps.target(step), self.calls.last_id(), &|it| self.machines.is_up(it));
-        self.send_request(Caller::Step(step), to, self.steps.request(step), true);
+        let request = self.steps.request(step);
+        let is_up = |member| self.machines.is_up(member);
+        let to = self.resolve(self.steps.target(step), self.calls.last_id(), &is_up);
+        // A promotion or demotion is for the leader, and not for the next member.
+        self.send_request(Caller::Step(step), to.filter(|_| !is_local(&request)), request, true);
+    }
+
+    /// Ends a step whose request, `sent` at that time, has its last answer.
+    fn end_request(&mut self, step: usize, sent: Duration) {
+        self.faults.outcomes.fire(sent, step);
+        self.steps.set_end(step, self.now());
+        self.check_answer(step);
+        self.follow_story();
     }
 
     /// Sends the next request of a herd's client.
@@ -202,14 +214,14 @@ impl World {
         self.emit(Some(member), Kind::Answered { call, by, request, sent, elsewhere, answer });
         match caller {
             Caller::Step(step) => {
-                if self.steps.handle_response(step, member, answer) && !served {
+                if self.steps.handle_response(step, member, answer) {
                     self.agenda.plan(self.now() + lessee::PAUSE, Due::Retry(step));
                 } else if let Some(next) = next_page(request, answer) {
                     self.send_request(caller, Some(member), next, false);
                 } else if !self.has_ended() {
                     let done = answer.is_ok().then(|| (step, self.now()));
                     self.observers.fulfilment_mut().succeeded.extend(done);
-                    self.check_answer(step);
+                    self.end_request(step, sent);
                 }
             }
             Caller::Client(client, id) => self.client_answered(client, id, answer.clone()),
@@ -224,7 +236,7 @@ impl World {
 
     /// Handles a call's timeout. The outcome is unknown, and a retry goes to another member.
     pub(super) fn handle_call_timeout(&mut self, call: u64) {
-        let Some(Call { caller, request, member, route, .. }) = self.take_call(call) else {
+        let Some(Call { caller, request, member, route, sent, .. }) = self.take_call(call) else {
             return;
         };
         self.agenda.push_action(HostAction::Cancel(call));
@@ -256,8 +268,11 @@ impl World {
             Caller::Probe(number) => self.probe_answered(number, &Err(RequestError::Unknown)),
             Caller::ReadBack => self.read_answered(&Err(RequestError::Unknown)),
             Caller::Step(step) => {
-                self.steps.handle_timeout(step, member);
-                self.agenda.plan(self.now(), Due::Retry(step));
+                if self.steps.handle_timeout(step, member) {
+                    self.agenda.plan(self.now(), Due::Retry(step));
+                } else {
+                    self.end_request(step, sent);
+                }
             }
         }
     }

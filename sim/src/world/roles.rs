@@ -65,6 +65,7 @@ impl World {
         };
         // A request that is never sent has no answer to check.
         self.steps.take_answer(step);
+        self.steps.set_end(step, self.now());
         let name = action.fault().map(|fault| fault.kind().name());
         self.faults.outcomes.begin(
             self.run.now(),

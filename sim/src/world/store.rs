@@ -65,7 +65,10 @@ impl World {
     }
 
     /// Marks the member's current disk operation as a flush of deferred commits.
-    pub(crate) fn flushed(&mut self, member: MemberId) {
+    pub(crate) fn begin_flush(&mut self, member: MemberId) {
+        let role = self.with_role(member);
+        let is_awaited = self.machines.storage(member).pending_crash().is_some();
+        self.observers.recorder_mut().flush(self.run.now(), role, is_awaited);
         self.machines.storage_mut(member).handle_flush();
     }
 
@@ -227,7 +230,7 @@ impl World {
     }
 
     /// Emits the disk's operations since the last call.
-    pub(super) fn emit_disk_operations(&mut self, member: MemberId) {
+    pub(crate) fn emit_disk_operations(&mut self, member: MemberId) {
         for (file, operation) in self.machines.storage(member).disk().take_file_operations() {
             self.observers.recorder_mut().file = file;
             self.emit(Some(member), Kind::Disk(operation));

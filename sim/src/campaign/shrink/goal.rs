@@ -1,5 +1,6 @@
 //! Decides whether a candidate still shows the failure that is being shrunk.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -8,7 +9,7 @@ use crate::campaign::fingerprint::{EXPECTATION, fails_like};
 use crate::host::{Job, Options, Testbed};
 use crate::record::fulfilment::Miss;
 use crate::record::report::Report;
-use crate::scenario::{Script, ScriptStep};
+use crate::scenario::{Herd, Instruction, Script, ScriptStep};
 
 pub(crate) struct Goal<'a> {
     testbed: &'a Testbed,
@@ -34,6 +35,11 @@ impl<'a> Goal<'a> {
         Self { testbed, fingerprint, original: replay(testbed, scenario, cancelled) }
     }
 
+    /// The scenario with the times of its run, so that the others stay in place when a step is removed.
+    pub(super) fn with_fixed_times(&self, scenario: &Script) -> Script {
+        self.original.trace.fulfilment.with_fixed_times(scenario)
+    }
+
     /// The time of the failure, as the scenario counts it.
     pub(super) fn failed_at(&self) -> Duration {
         self.original.failed_at().saturating_sub(self.original.trace.fulfilment.origin)
@@ -53,27 +59,38 @@ impl<'a> Goal<'a> {
     ) -> bool {
         let Some(miss) = self.miss() else { return false };
         let meets = |variant: Script| {
-            replay(self.testbed, &variant, cancelled).trace.fulfilment.met.contains_key(&miss.id)
+            replay(self.testbed, &variant, cancelled).trace.fulfilment.met.contains(&miss.id)
         };
         match control {
             Control::NoFaults => {
                 let mut calm = scenario.clone();
-                calm.steps.retain(|step| !step.action.is_fault());
+                calm.steps.retain(|step| !step.action.is_fault() && !step.action.is_harmful());
                 meets(calm)
             }
             Control::OtherSeed => (0..super::SEEDS).map(|seed| scenario.with_seed(seed)).any(meets),
         }
     }
 
-    /// A missed expectation keeps the kinds and times of its remaining steps. With others it could be missed for another
-    /// reason, such as a client that has not yet renewed.
+    /// A missed expectation keeps the kinds and times of its remaining steps, and the settings of its clients. With others
+    /// it could be missed for another reason, such as a client that has not yet renewed.
     pub(super) fn keeps_steps(&self, original: &Script, candidate: &Script) -> bool {
-        let originals = original.steps_by_position();
+        let originals =
+            BTreeMap::from_iter(original.steps.iter().map(|it| ((it.position, it.round), it)));
+        let timeout = |step: &ScriptStep| {
+            if let Instruction::Request { timeout, .. } = step.action { timeout } else { None }
+        };
+        let client =
+            |it: &Herd| (it.renew_every, it.until, it.patience, it.keep_alive, it.drift_ppm);
+        let has_client = |herd: &Herd| {
+            original.herds.iter().any(|it| it.name == herd.name && client(it) == client(herd))
+        };
         let is_kept = |step: &ScriptStep| {
-            let before = originals.get(&step.position).filter(|_| step.position.is_some());
+            let before =
+                originals.get(&(step.position, step.round)).filter(|_| step.position.is_some());
             before.is_none_or(|it| {
                 it.at == step.at
                     && it.action.name() == step.action.name()
+                    && timeout(it) == timeout(step)
                     && step.length().is_none_or(|own| Some(own) == it.length())
             })
         };
@@ -81,6 +98,7 @@ impl<'a> Goal<'a> {
         self.miss().is_none()
             || candidate.times_from == original.times_from
                 && candidate.steps.iter().all(is_kept)
+                && candidate.herds.iter().all(has_client)
                 && ending(candidate).is_none_or(|at| Some(at) == ending(original))
     }
 
@@ -94,6 +112,8 @@ impl<'a> Goal<'a> {
             let mut missed = report.trace.fulfilment.missed.iter();
             missed.any(|it| {
                 it.id == first.id
+                    && it.has_subject >= first.has_subject
+                    && report.without_effect.len() <= original.without_effect.len()
                     && it.service.is_as_good_as(first.service)
                     && it.contenders.is_superset(&first.contenders)
             })

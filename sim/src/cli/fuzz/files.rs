@@ -9,6 +9,7 @@ use super::summary::{details, ending, heading};
 use super::{Failures, FuzzArgs, NO_SEED, answers, describe, page, search};
 use crate::campaign::files::{FileCampaign, FileTally, SCHEMA, Skipped};
 use crate::campaign::seeds::{Ended, Plan};
+use crate::campaign::seeds::{Outcome, Tally};
 use crate::cli::Tool;
 use crate::cli::input::{find, load};
 use crate::cli::interrupt::Interrupt;
@@ -118,11 +119,12 @@ pub(crate) fn show(
             _ => writeln!(text, "{}: {}", heading(tool, file.verdict(), &file.tally), title(file)),
         };
         text += &answers::text(file, failures, tool.verbose || campaign.files.len() == 1);
+        text.extend(unasked(&file.tally));
     }
     let prints = json.leaves_stdout() && !total.seeds.is_empty();
     let code = json.write_json(code, &serde_json::to_value(campaign).expect("its keys are text"));
     if prints {
-        let ending = ending(tool, campaign.verdict(), &total);
+        let ending = ending(tool, campaign.verdict(), &total, &campaign.asked());
         print(&format!("{described}{text}{}{ending}", skipped(campaign)));
     }
     code
@@ -133,6 +135,7 @@ fn render(tool: &Tool, campaign: &FileCampaign, failures: &[Failures<'_>], path:
     for (file, failures) in campaign.files.iter().zip(failures) {
         let title = format!("{}: {}", heading(tool, file.verdict(), &file.tally).word, title(file));
         sections += &answers::html(&title, file, failures);
+        sections.extend(unasked(&file.tally).map(|it| page::section("Vacuous seeds", &it)));
         sections += &page::failures(failures, &file.tally, path);
     }
     if !campaign.skipped.is_empty() {
@@ -145,7 +148,15 @@ fn render(tool: &Tool, campaign: &FileCampaign, failures: &[Failures<'_>], path:
         sections,
         "<details><summary>Coverage of the engine</summary>\n{statistics}</details>"
     );
-    page::render(tool, campaign.verdict(), &total, &sections)
+    page::render(tool, campaign.verdict(), &total, &campaign.asked(), &sections)
+}
+
+/// Says why some seeds have not asked the file's question.
+fn unasked(tally: &Tally) -> Option<String> {
+    let Outcome { seed, findings, .. } = tally.unasked().next()?;
+    let some = tally.unasked().count();
+    let all = tally.seeds.len();
+    Some(format!("  vacuous in {some} of {all}, such as seed {seed}: {}\n", findings.first()?))
 }
 
 fn skipped(campaign: &FileCampaign) -> String {

@@ -15,9 +15,15 @@ use crate::record::report::Verdict;
 use crate::scenario::FaultKind;
 
 /// Renders the page around the HTML of its `sections`.
-pub(super) fn render(tool: &Tool, verdict: Verdict, tally: &Tally, sections: &str) -> String {
+pub(super) fn render(
+    tool: &Tool,
+    verdict: Verdict,
+    tally: &Tally,
+    asked: &[usize],
+    sections: &str,
+) -> String {
     let class = if verdict == Verdict::Clean { "good" } else { "bad" };
-    let totals = totals(verdict, tally);
+    let totals = totals(verdict, tally, asked);
     let limits = limits(tool, verdict, tally);
     let verdict = heading(tool, verdict, tally).word;
     format!(

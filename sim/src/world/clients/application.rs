@@ -36,9 +36,13 @@ impl World {
     /// Schedules the final checks of a user's clients, once the run's duration is known.
     pub(in crate::world) fn plan_finish(&mut self) {
         if self.clients.are_of_user() {
-            let left = self.scenario.duration.saturating_sub(self.now() + Duration::from_millis(2));
-            self.plan_client(left, ClientDue::Finish);
+            self.plan_client(self.finish_at().saturating_sub(self.now()), ClientDue::Finish);
         }
+    }
+
+    /// When the final conditions are checked.
+    pub(in crate::world) fn finish_at(&self) -> Duration {
+        self.scenario.duration.saturating_sub(Duration::from_millis(2))
     }
 
     /// How long until the client may run; `None` if it may not run again.

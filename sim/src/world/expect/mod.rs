@@ -20,6 +20,7 @@ use crate::scenario::{AnswerKind, Condition, LockHolders, ScriptExpect};
 
 mod state;
 mod timing;
+mod vacuity;
 mod wording;
 
 /// A step of the executor takes less, so a longer gap means that every task has run and the state has settled.
@@ -55,6 +56,10 @@ impl World {
         self.watch_quorum();
         if let Some(guarantees) = &self.expectations.guarantees {
             self.observers.note_lapse(self.run.now(), || Some(guarantees.first_lapse()?.lease));
+        }
+        let holders = &self.observers.oracle().furthest_stored().holders;
+        for tracked in self.expectations.iter_mut() {
+            tracked.unseen.retain(|item| !holders.contains_key(item));
         }
         for number in 0..self.expectations.all().len() {
             if self.expectations[number].is_watched() {
@@ -95,6 +100,9 @@ impl World {
             self.expectations[number].expect.clone();
         if let Some(why) = self.why_unobservable(&condition).or(self.why_unresolvable(&variables)) {
             return self.skip(number, why);
+        }
+        if let Some(why) = self.why_premature(number) {
+            return self.skip(number, &why);
         }
         match self.resolve_members(&variables, member.iter_mut().collect()) {
             Ok(()) => {}
@@ -153,6 +161,7 @@ impl World {
         let tracked = &mut self.expectations[number];
         tracked.stage = Stage::Done;
         tracked.gaps.clear();
+        self.observers.fulfilment_mut().met.remove(&tracked.expect.id());
         self.observers.fulfilment_mut().skipped.insert(tracked.expect.id(), why.to_owned());
         self.faults.outcomes.report_other(unchecked(&tracked.expect, why));
     }
@@ -185,19 +194,16 @@ impl World {
         self.record_result(number, failure, format!("{verb}{}", text::answer(answer)));
     }
 
-    fn record_result(&mut self, number: usize, failure: Option<Actual>, mut found: String) {
+    fn record_result(&mut self, number: usize, failure: Option<Actual>, found: String) {
         self.expectations[number].stage = failure.map_or(Stage::Done, |_| Stage::Overdue);
         if let Some(actual) = failure {
             return self.miss(number, self.now(), actual, found);
         }
+        if let Some(why) = self.why_unasked(number) {
+            return self.skip(number, &why);
+        }
         let expect = &self.expectations[number].expect;
-        // A trace must not depend on the file's layout, and a campaign's summary not on what a seed draws.
-        let traced = self.caveat(number, |step| self.steps.describe(step));
-        let caveat = traced.and_then(|traced| {
-            found += &format!(" ({traced})");
-            self.caveat(number, |step| format!("the grant in {}", self.steps.location(step)))
-        });
-        self.observers.fulfilment_mut().met.insert(expect.id(), caveat);
+        self.observers.fulfilment_mut().met.insert(expect.id());
         let lease = expect.condition.lease();
         self.emit(None, Kind::Expected { found: &found, met: true, line: expect.line, lease });
     }
@@ -247,6 +253,7 @@ impl World {
             actual,
             service,
             contenders,
+            has_subject: self.missing_subject(number).is_none(),
         };
         self.record_miss(miss, subjects);
     }
@@ -255,7 +262,7 @@ impl World {
     pub(super) fn check_answer(&mut self, step: usize) {
         let Some((id, expected, answer)) = self.steps.take_answer(step) else { return };
         if answer == expected {
-            self.observers.fulfilment_mut().met.insert(id, None);
+            self.observers.fulfilment_mut().met.insert(id);
             return;
         }
         let request = self.steps.request(step);
@@ -269,6 +276,7 @@ impl World {
             actual: Actual::Answer(answer),
             service: self.service(),
             contenders: BTreeSet::new(),
+            has_subject: request.lease().is_some_and(|id| self.observers.oracle().was_granted(id)),
         };
         self.record_miss(miss, vec![Subject::Topic(Topic::Response)]);
     }
@@ -286,7 +294,7 @@ impl World {
         else {
             return;
         };
-        self.observers.fulfilment_mut().met.insert(id, None);
+        self.observers.fulfilment_mut().met.insert(id);
         while start < to {
             let end = (start + every).min(to);
             let expired = self.observers.oracle().expired().values();
@@ -323,10 +331,18 @@ impl World {
         for step in self.steps.unchecked_answers() {
             self.check_answer(step);
         }
-        (0..self.expectations.all().len()).for_each(|number| self.check_expired(number));
+        for number in 0..self.expectations.all().len() {
+            self.check_expired(number);
+            let id = self.expectations[number].expect.id();
+            if self.observers.fulfilment_mut().met.contains(&id)
+                && let Some(why) = self.missing_subject(number)
+            {
+                self.skip(number, &why);
+            }
+        }
         self.expectations.is_watching = false;
         if self.allows_faults()
-            || self.scenario.ending.as_ref().is_none_or(|it| self.steps.has_fault_after(it.at))
+            || self.scenario.ending.as_ref().is_none_or(|it| self.has_fault_after(it.at))
         {
             self.report_unfired_faults();
         }

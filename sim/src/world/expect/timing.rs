@@ -56,7 +56,9 @@ impl World {
                 faults.iter().filter(|(began, _)| (true_since..=gap.end).contains(began))
             {
                 if is_cause(*began) || !has_cause {
-                    delays.entry(*step).or_insert(gap.end - *began);
+                    // The slowest round of a step that repeats counts.
+                    let delay: &mut Duration = delays.entry(*step).or_default();
+                    *delay = (gap.end - *began).max(*delay);
                 }
             }
             true_since = gap.end;

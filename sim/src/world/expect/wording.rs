@@ -7,7 +7,6 @@ use lessor::{LeaseId, MemberId};
 use crate::model::text;
 use crate::scenario::{Condition, LockHolders, ScriptExpect, Span};
 use crate::world::World;
-use crate::world::parts::expectations::Tracked;
 use crate::world::parts::guarantees::{Lapse, Renewer};
 
 impl World {
@@ -66,48 +65,6 @@ impl World {
             }
         }
     }
-
-    /// Says so if an expectation that was met could not have failed. `name_step` names a step by its number.
-    pub(super) fn caveat(
-        &self,
-        number: usize,
-        name_step: impl Fn(usize) -> String,
-    ) -> Option<String> {
-        let Tracked { expect: ScriptExpect { condition, at, .. }, contenders, .. } =
-            &self.expectations[number];
-        if let Condition::Lock(lock, holders) = condition {
-            return if !self.clients.was_acquired(lock) {
-                Some(format!("no client ever acquired {lock}"))
-            } else if self.scenario.has_recipes() && *at > self.scenario.recipes_end() {
-                Some("the ending had ended every hold".to_owned())
-            } else if let LockHolders::AtMost(most @ 1..) = holders
-                && contenders <= most
-            {
-                Some(format!(
-                    "no more than {} held or awaited {lock} at once",
-                    clients(*contenders)
-                ))
-            } else {
-                None
-            };
-        }
-        if matches!(condition, Condition::Lapsed(_)) && self.has_overdue_renew() {
-            return Some("a client was still failing to renew, and may lapse later".to_owned());
-        }
-        if matches!(condition, Condition::Lapsed(_)) && self.has_untested_client() {
-            return Some("a client had not renewed since a fault began that still lasted, and may lapse later".to_owned());
-        }
-        let Condition::Present(id, false) = *condition else { return None };
-        let oracle = self.observers.oracle();
-        if !self.parts().follows_log() || oracle.was_granted(id) {
-            return None;
-        }
-        let grant = self
-            .steps
-            .answer_to_grant(id)
-            .map(|(step, answer)| format!(": {} was answered {}", name_step(step), answer.word()));
-        Some(format!("lease {id} never existed{}", grant.unwrap_or_default()))
-    }
 }
 
 /// What an expectation wants, as the object of "expected".
@@ -140,7 +97,7 @@ pub(super) fn wanted(ScriptExpect { condition, member, .. }: &ScriptExpect) -> S
     }
 }
 
-fn clients(count: usize) -> String {
+pub(super) fn clients(count: usize) -> String {
     format!("{count} {}", if count == 1 { "client" } else { "clients" })
 }
 

@@ -28,6 +28,8 @@ pub(crate) enum Due {
     /// The world looks for the first primary, at this time.
     FirstPrimary(Duration),
     Step(usize),
+    /// The world looks whether a step or check that follows another is due.
+    Story,
     Expect(usize),
     /// The period of this expectation is over.
     ExpectEnds(usize),

@@ -3,6 +3,8 @@
 use std::ops::{Index, IndexMut, Range};
 use std::time::Duration;
 
+use lessor::Item;
+
 use super::guarantees::Guarantees;
 use crate::scenario::{Condition, Script, ScriptExpect};
 
@@ -28,6 +30,8 @@ pub(crate) struct Tracked {
     pub(crate) gaps: Vec<Range<Duration>>,
     /// The most clients that have held or awaited its lock at once, while it was due.
     pub(crate) contenders: usize,
+    /// The items of the condition that no lease has held so far.
+    pub(crate) unseen: Vec<Item>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -51,7 +55,7 @@ pub(crate) enum Availability {
 
 impl Expectations {
     pub(crate) fn new(scenario: &Script) -> Self {
-        let has_faults = scenario.steps.iter().any(|step| step.action.is_fault());
+        let has_faults = scenario.steps.iter().any(|step| step.action.is_harmful());
         let track = |expect: &ScriptExpect| Tracked {
             expect: expect.clone(),
             stage: Stage::Waiting,
@@ -60,6 +64,7 @@ impl Expectations {
                 && expect.variables.members.iter().all(|it| !it.is_ambiguous()),
             gaps: Vec::new(),
             contenders: 0,
+            unseen: expect.condition.items().to_vec(),
         };
         let counts_lapses =
             scenario.expects.iter().any(|it| matches!(it.condition, Condition::Lapsed(_)));
@@ -74,6 +79,10 @@ impl Expectations {
 
     pub(crate) fn all(&self) -> &[Tracked] {
         &self.all
+    }
+
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Tracked> {
+        self.all.iter_mut()
     }
 }
 

@@ -11,6 +11,8 @@ use crate::record::report::FaultCount;
 pub(crate) struct Outcomes {
     /// In the order in which the steps were due.
     steps: Vec<Outcome>,
+    /// The position of each step in that list.
+    positions: BTreeMap<usize, usize>,
     /// The report's lines for what had no effect and is no step, such as `times_from`.
     others: Vec<String>,
 }
@@ -24,7 +26,7 @@ pub(crate) struct Outcome {
     count: FaultCount,
     /// The member at which the step waits for its effect.
     armed_at: Option<MemberId>,
-    /// The report's line if the step has no effect, which makes the run vacuous. Without it, `run` only warns.
+    /// The report's line if the step has no effect, unless the report derives it from the reason.
     required: Option<String>,
     /// Why the step has had no effect, if it has none.
     reason: Option<String>,
@@ -46,6 +48,7 @@ impl Outcomes {
         times: u64,
     ) {
         let count = FaultCount { ordered: times, effective: 0 };
+        self.positions.insert(step, self.steps.len());
         self.steps.push(Outcome {
             step,
             name,
@@ -136,7 +139,17 @@ impl Outcomes {
         counts
     }
 
+    pub(crate) fn get(&self, step: usize) -> Option<&Outcome> {
+        Some(&self.steps[*self.positions.get(&step)?])
+    }
+
+    /// The steps without effect that have no line yet, each with its name and reason.
+    pub(crate) fn unreported(&self) -> impl Iterator<Item = (usize, Option<&str>, Option<&str>)> {
+        let idle = self.steps.iter().filter(|it| !it.had_effect() && it.required.is_none());
+        idle.map(|it| (it.step, it.name, it.reason.as_deref()))
+    }
+
     fn of(&mut self, step: usize) -> &mut Outcome {
-        self.steps.iter_mut().rfind(|outcome| outcome.step == step).expect("the step has begun")
+        &mut self.steps[self.positions[&step]]
     }
 }

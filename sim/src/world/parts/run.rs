@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use crate::scenario::whole_millis;
+
 use crate::world::audit::stages::Audit;
 
 #[derive(Default)]
@@ -10,8 +12,8 @@ pub(crate) struct Run {
     phase: Phase,
     /// When the run is stopped before its end.
     until: Option<Duration>,
-    /// The pending fork; cleared once it has happened.
     fork: Option<Fork>,
+    has_forked: bool,
     audit: Option<Audit>,
     /// When the audit ended.
     audited_until: Option<Duration>,
@@ -23,6 +25,8 @@ pub(crate) struct Run {
 pub struct Fork {
     pub at: Duration,
     pub seed: u64,
+    /// Whether the later faults, revokes and detaches of the scenario are left out. Its other steps stay.
+    pub skips_harm: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -65,7 +69,14 @@ impl Run {
 
     /// Returns the new seed once, when the fork is due.
     pub(crate) fn poll_fork(&mut self) -> Option<u64> {
-        self.fork.take_if(|fork| self.now > fork.at).map(|fork| fork.seed)
+        let fork = self.fork.filter(|fork| self.now > fork.at && !self.has_forked)?;
+        self.has_forked = true;
+        Some(fork.seed)
+    }
+
+    /// Whether a harmful step that is due at this time is left out.
+    pub(crate) fn skips_harm(&self, at: Duration) -> bool {
+        self.fork.is_some_and(|fork| fork.skips_harm && whole_millis(at) > fork.at)
     }
 
     pub(crate) fn heal(&mut self) {

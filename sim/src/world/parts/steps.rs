@@ -25,14 +25,21 @@ pub(crate) struct Steps {
     answers: BTreeMap<usize, AnswerKind>,
     /// The requests whose expected answers are still to be checked.
     unchecked: BTreeSet<usize>,
-    /// The requests that have a timeout, and are retried until they are served.
+    /// The requests that are retried until they are served.
     retries: BTreeMap<usize, Retry>,
+    /// Whether the scenario's requests are retried without a `timeout`, and until they have their `answer`.
+    retries_by_default: bool,
+    /// When the requests got their final responses, and the downtimes end.
+    ends: BTreeMap<usize, Duration>,
 }
 
 struct Retry {
     target: Whom,
     rotation: Rotation,
+    timeout: Duration,
     timeouts: u32,
+    /// Whether an earlier attempt may have been applied.
+    is_in_doubt: bool,
 }
 
 /// What a step does.
@@ -58,6 +65,8 @@ impl Steps {
             answers: BTreeMap::new(),
             unchecked,
             retries: BTreeMap::new(),
+            retries_by_default: scenario.retries,
+            ends: BTreeMap::new(),
         }
     }
 
@@ -65,16 +74,12 @@ impl Steps {
         self.all.len()
     }
 
-    pub(crate) fn times(&self) -> impl Iterator<Item = Duration> {
-        self.all.iter().map(|step| step.at)
-    }
-
     pub(crate) fn has_pending(&self) -> bool {
         self.pending > 0
     }
 
-    pub(crate) fn has_fault_after(&self, at: Duration) -> bool {
-        self.all.iter().any(|step| step.at > at && step.action.is_primitive_fault())
+    pub(crate) fn added(&self) -> &[ScriptStep] {
+        &self.all[self.original..]
     }
 
     /// Appends an action of the injector of step `parent`. Returns the new step's number, or `None` if the action is
@@ -111,7 +116,13 @@ impl Steps {
     }
 
     /// Starts a step that is due. Added steps are skipped once faults have ended.
-    pub(crate) fn start(&mut self, step: usize, allows_faults: bool) -> Option<Task> {
+    pub(crate) fn start(
+        &mut self,
+        now: Duration,
+        step: usize,
+        allows_faults: bool,
+        default_timeout: Duration,
+    ) -> Option<Task> {
         let action = &self.all[step].action;
         if step >= self.original {
             self.pending -= 1;
@@ -123,12 +134,18 @@ impl Steps {
             Instruction::Fault(fault) => Task::Fault(fault.clone()),
             Instruction::Operation(operation) => Task::Operation(operation.clone()),
             Instruction::Inject(injection) => Task::Inject(injection.clone()),
-            Instruction::Request { member, timeout, .. } => {
+            Instruction::Request { member, timeout, expected, .. } => {
                 self.answers.insert(step, AnswerKind::None);
-                if timeout.is_some() {
+                let is_persistent =
+                    self.retries_by_default && step < self.original && member.is_none();
+                if *expected == Some(AnswerKind::None) && timeout.is_none() {
+                    self.ends.insert(step, now);
+                } else if let Some(timeout) = timeout.or(is_persistent.then_some(default_timeout)) {
                     let target = member.map_or(Whom::Leader, Whom::Member);
-                    self.retries
-                        .insert(step, Retry { target, rotation: Rotation::default(), timeouts: 0 });
+                    let rotation = Rotation::default();
+                    let retry =
+                        Retry { target, rotation, timeout, timeouts: 0, is_in_doubt: false };
+                    self.retries.insert(step, retry);
                 }
                 Task::Request(*member)
             }
@@ -150,8 +167,35 @@ impl Steps {
     }
 
     pub(crate) fn timeout(&self, step: usize) -> Option<Duration> {
-        let Instruction::Request { timeout, .. } = self.all[step].action else { no_request() };
-        Some(lessee::growing(timeout?, self.retries.get(&step).map_or(0, |retry| retry.timeouts)))
+        self.retries.get(&step).map(|retry| lessee::growing(retry.timeout, retry.timeouts))
+    }
+
+    pub(crate) fn is_retried(&self, step: usize) -> bool {
+        self.retries.contains_key(&step)
+    }
+
+    /// Whether the run is vacuous unless the step's request gets a final response, or the one that it expects.
+    pub(crate) fn must_be_served(&self, step: usize) -> bool {
+        self.retries_by_default && step < self.original && self.is_retried(step)
+    }
+
+    /// Whether a step of the scenario harms the cluster or a lease, and is not what an expectation is about.
+    pub(crate) fn is_optional_harm(&self, step: usize) -> bool {
+        let action = &self.all[step].action;
+        let removes = matches!(
+            action,
+            Instruction::Request { request: Request::Revoke { .. } | Request::Detach { .. }, .. }
+        );
+        step < self.original && (removes || action.is_harmful()) && !self.unchecked.contains(&step)
+    }
+
+    pub(crate) fn end(&self, step: usize) -> Option<Duration> {
+        self.ends.get(&step).copied()
+    }
+
+    /// Records when a step is over, unless that is known.
+    pub(crate) fn set_end(&mut self, step: usize, at: Duration) {
+        self.ends.entry(step).or_insert(at);
     }
 
     /// The recipient of the step's next retry.
@@ -159,25 +203,48 @@ impl Steps {
         self.retries.get(&step).map_or(Whom::Leader, |retry| retry.target)
     }
 
-    /// Returns whether the step retries a request that was not served.
+    /// Returns whether the step sends its request again.
     pub(crate) fn handle_response(
         &mut self,
         step: usize,
         member: MemberId,
         response: &Result<Response, RequestError>,
     ) -> bool {
-        self.answers.entry(step).and_modify(|last| *last = AnswerKind::of(response));
+        let is_served = matches!(response, Ok(_) | Err(RequestError::Refused(_)));
+        let wants_more = self.record_answer(step, AnswerKind::of(response));
         let Some(retry) = self.retries.get_mut(&step) else { return false };
         retry.target = retry.rotation.handle_response(member, response);
-        true
+        wants_more && !is_served
     }
 
-    pub(crate) fn handle_timeout(&mut self, step: usize, member: MemberId) {
-        self.answers.entry(step).and_modify(|last| *last = AnswerKind::Unknown);
+    /// Returns whether the step sends its request again.
+    pub(crate) fn handle_timeout(&mut self, step: usize, member: MemberId) -> bool {
         if let Some(retry) = self.retries.get_mut(&step) {
             retry.target = retry.rotation.handle_failure(member, None);
             retry.timeouts += 1;
         }
+        self.record_answer(step, AnswerKind::Unknown)
+    }
+
+    /// Returns false if the step stops at this answer, because it expects it.
+    fn record_answer(&mut self, step: usize, mut answer: AnswerKind) -> bool {
+        let Instruction::Request { request, expected, .. } = &self.all[step].action else {
+            no_request()
+        };
+        let retry = self.retries.get_mut(&step).filter(|_| self.retries_by_default);
+        if let Some(retry) = retry {
+            let follows_own_success = matches!(
+                (request, answer),
+                (Request::Grant { .. }, AnswerKind::Exists)
+                    | (Request::Revoke { .. }, AnswerKind::NotFound)
+            );
+            if retry.is_in_doubt && follows_own_success && *expected == Some(AnswerKind::Ok) {
+                answer = AnswerKind::Ok;
+            }
+            retry.is_in_doubt |= answer == AnswerKind::Unknown;
+        }
+        self.answers.insert(step, answer);
+        !self.retries_by_default || *expected != Some(answer)
     }
 
     /// The steps whose expected answers are still to be checked.
@@ -196,11 +263,11 @@ impl Steps {
         Some((self.all[step].answer_id()?, expected?, last))
     }
 
-    /// The last step that has tried to grant a lease, with its answer.
-    pub(crate) fn answer_to_grant(&self, lease: LeaseId) -> Option<(usize, AnswerKind)> {
-        let grants =
-            |step| matches!(self.request(step), Request::Grant { id, .. } if id == Some(lease));
-        self.answers.iter().rfind(|(step, _)| grants(**step)).map(|(step, answer)| (*step, *answer))
+    /// Whether a step states the answer to a request for this lease or item, and so may mean it to fail.
+    pub(crate) fn states_answer(&self, is_meant: impl Fn(&Request) -> bool) -> bool {
+        self.all.iter().any(|step| {
+            matches!(&step.action, Instruction::Request { request, expected: Some(_), .. } if is_meant(request))
+        })
     }
 
     /// The variables and the action of a step that has placeholders.
@@ -222,14 +289,17 @@ impl Steps {
         }
     }
 
-    /// Returns how long a member that has exited stays down. `armed` is the step of a crash that has yet to happen.
+    /// Returns when a member that has exited restarts. `armed` is the step of a crash that has yet to happen.
     pub(crate) fn take_downtime(
         &mut self,
+        now: Duration,
         member: MemberId,
         armed: Option<usize>,
     ) -> Option<Duration> {
         let due = self.downtimes.extract_if(.., |(of, step)| *of == member && Some(*step) != armed);
-        due.filter_map(|(_, step)| Some(self.all[step].downtime?.0)).last()
+        let ends = due
+            .filter_map(|(_, step)| Some((step, now.saturating_add(self.all[step].downtime?.0))));
+        ends.map(|(step, end)| *self.ends.entry(step).insert_entry(end).get()).last()
     }
 
     /// The name of the client that uses a lease, unless several do.

@@ -21,6 +21,8 @@ pub(crate) struct Storage {
     /// Whether `disk` and `log_disk` are the same. A commit then writes nothing, and the log's next write makes it
     /// durable.
     synced_by_log: bool,
+    /// Whether a power cut during a commit waits for that write.
+    defers_crashes: bool,
     medium: Medium,
     /// How the disk was exchanged, if its store was not opened since.
     exchanged: Option<Exchange>,
@@ -91,7 +93,8 @@ impl Storage {
         }
         let synced_by_log = scenario.log_is_in_store();
         let log_disk = if synced_by_log { disk.clone() } else { FaultyDisk::default() };
-        Self { disk, log_disk, synced_by_log, ..Self::default() }
+        let defers_crashes = scenario.deployment.defers_crashes;
+        Self { disk, log_disk, synced_by_log, defers_crashes, ..Self::default() }
     }
 
     pub(crate) fn disk(&self) -> &FaultyDisk {
@@ -297,6 +300,8 @@ impl Storage {
         self.crash_at(CrashWhen::AfterCommit);
         if !self.synced_by_log {
             self.disk.remove_fuse();
+        } else if !self.defers_crashes && !self.disk.power_is_off() {
+            self.crash_at(CrashWhen::DuringCommit);
         }
     }
 

@@ -13,7 +13,11 @@ mod edges;
 mod laws;
 mod moments;
 mod notes;
+mod plain;
 mod ranges;
+mod stories;
+mod traces;
+mod vacuity;
 
 /// A cluster of three on the modelled log. The body starts at line 6.
 fn file(body: &str) -> String {

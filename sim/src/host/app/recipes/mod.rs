@@ -89,9 +89,19 @@ impl Worker {
 
     /// Runs a future until the operation's hold time is up.
     async fn during_hold<T>(&self, recipe: &Recipe, work: impl Future<Output = T>) -> Option<T> {
-        let hold = recipe.hold.map_or(Duration::ZERO, |hold| hold.0);
-        let hold = self.process.shared.world().limit_hold(hold);
-        self.handle.executor().timeout(hold, work).await
+        let world = || self.process.shared.world();
+        let mut left = recipe.hold.map_or(Duration::ZERO, |hold| hold.0);
+        let mut work = std::pin::pin!(work);
+        loop {
+            let end = world().scenario().recipes_end();
+            let hold = world().limit_hold(left);
+            let result = self.handle.executor().timeout(hold, &mut work).await;
+            left -= hold;
+            // The end moves while steps wait for each other.
+            if result.is_some() || left.is_zero() || world().scenario().recipes_end() <= end {
+                return result;
+            }
+        }
     }
 
     /// Runs a future that waits for a watch, and sends periodic probe requests meanwhile. Only a failed request moves a

@@ -1,0 +1,291 @@
+//! Runs the steps and checks whose times count from earlier steps, and postpones the end by the time that they wait.
+
+use std::time::Duration;
+
+use lessor::MemberId;
+
+use super::World;
+use super::parts::agenda::{Due, Slot};
+use crate::record::fulfilment::Times;
+use crate::scenario::trigger::RoleFilter;
+use crate::scenario::variables::Selector;
+use crate::scenario::{LOOKUP_TIME, Script, Start};
+
+/// How often the world looks whether what it waits for has happened.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+pub(super) struct Story {
+    /// The first step that is not planned.
+    next: usize,
+    /// The planned steps whose end is not known.
+    open: Vec<usize>,
+    /// The latest end of all other steps so far.
+    over: Duration,
+    /// When the scenario expects the last step to be over. The fixed times from then on move with it.
+    expected_end: Duration,
+    is_over: bool,
+    /// The expectations that are not planned.
+    checks: Vec<usize>,
+    /// The primary that serves since the steps are over, and since when.
+    serving: Option<(MemberId, Duration)>,
+    /// How long a step may hold up the next. It is the time that the scenario allows for settling after its steps.
+    timeout: Duration,
+    /// How long an armed fault may hold up a default wait, if less. It may need the next step to strike.
+    grace: Option<Duration>,
+    poll: Option<Slot>,
+}
+
+/// A moment, or else when to look for it again.
+type Awaited = Result<Duration, Duration>;
+
+impl Story {
+    /// Returns `None` if all times of the scenario are fixed.
+    pub(super) fn new(scenario: &Script, origin: Duration) -> Option<Self> {
+        let is_relative = |number: &usize| scenario.expects[*number].start != Start::Fixed;
+        let checks = Vec::from_iter((0..scenario.expects.len()).filter(is_relative));
+        if checks.is_empty() && !scenario.derives_moments() {
+            return None;
+        }
+        let expected_end = scenario.steps_end().max(origin);
+        let settling = scenario.duration.saturating_sub(expected_end);
+        let has_clients = scenario.herds.iter().any(|it| it.renews()) || scenario.has_recipes();
+        let may_wait = has_clients && scenario.longest_wait() == Duration::MAX;
+        Some(Self {
+            next: 0,
+            open: Vec::new(),
+            over: scenario.running().max(origin),
+            expected_end,
+            is_over: false,
+            checks,
+            serving: None,
+            timeout: settling.max(10 * scenario.election_timeout()),
+            grace: (!may_wait).then(|| scenario.pause()),
+            poll: None,
+        })
+    }
+}
+
+impl World {
+    /// Plans the steps and checks whose times have become known.
+    pub(super) fn follow_story(&mut self) {
+        let Some(mut story) = self.story.take() else { return };
+        story.poll.take().into_iter().for_each(|slot| self.agenda.cancel(slot));
+        let poll = match self.plan_steps(&mut story) {
+            Ok(true) => self.plan_checks(&mut story),
+            // A step that begins calls this function.
+            Ok(false) => None,
+            Err(poll) => Some(poll),
+        };
+        if let Some(poll) = poll {
+            self.postpone_end(&mut story, poll);
+            self.run_until(poll);
+            story.poll = Some(self.agenda.plan(poll, Due::Story));
+        }
+        self.story = Some(story);
+    }
+
+    /// Returns whether all steps have begun, or when to look again.
+    fn plan_steps(&mut self, story: &mut Story) -> Result<bool, Duration> {
+        loop {
+            let number = story.next;
+            let previous = number.checked_sub(1);
+            let start = self.scenario.steps.get(number).map(|step| step.start);
+            if start != Some(Start::Fixed) && previous.is_some_and(|it| self.began(it).is_none()) {
+                return Ok(false);
+            }
+            let at = match (start, previous) {
+                (None, _) => return Ok(true),
+                (Some(Start::Fixed), _) => None,
+                (Some(Start::AfterStrike(gap)), None) => Some(story.over + gap),
+                (Some(Start::AfterStrike(Duration::ZERO)), Some(_)) => Some(self.now()),
+                (Some(Start::AfterStrike(gap)), Some(it)) => {
+                    Some(self.await_strike(story, it)? + gap)
+                }
+                (Some(Start::AfterEnd(gap)), _) => Some(self.await_turn(story, number)? + gap),
+            };
+            if let Some(at) = at.map(|at| at.max(self.now())) {
+                self.postpone_end(story, at);
+                self.scenario.steps[number].at = at;
+                self.agenda.plan(at, Due::Step(number));
+            }
+            story.open.push(number);
+            story.next += 1;
+        }
+    }
+
+    /// Returns when to look again, unless all checks are planned and the end is known.
+    fn plan_checks(&mut self, story: &mut Story) -> Option<Duration> {
+        let mut polls = Vec::new();
+        if !story.is_over {
+            match self.await_end(story, None) {
+                Ok(end) => {
+                    self.postpone_end(story, end);
+                    story.is_over = true;
+                }
+                Err(poll) => polls.push(poll),
+            }
+        }
+        for number in std::mem::take(&mut story.checks) {
+            let moment = match self.expectations[number].expect.start {
+                Start::AfterEnd(gap) => self.await_service(story, number, gap),
+                Start::AfterStrike(_) | Start::Fixed => self.await_strike(story, story.next - 1),
+            };
+            match moment {
+                Ok(moment) => {
+                    let expect = &mut self.expectations[number].expect;
+                    expect.count_from(moment);
+                    let end = expect.to.unwrap_or(expect.at);
+                    self.run_until(end + LOOKUP_TIME);
+                    self.plan_expectation(number);
+                }
+                Err(poll) => {
+                    polls.push(poll);
+                    story.checks.push(number);
+                }
+            }
+        }
+        polls.into_iter().min()
+    }
+
+    fn began(&self, step: usize) -> Option<Duration> {
+        Some(self.faults.outcomes.get(step)?.began)
+    }
+
+    /// When a fault has struck, or the attempt was sent that served a request.
+    pub(super) fn struck_at(&self, step: usize) -> Option<Duration> {
+        let outcome = self.faults.outcomes.get(step)?;
+        let step = &self.scenario.steps[step];
+        let waits = step.is_armed() || step.action.is_request();
+        (outcome.had_effect() || !waits).then_some(outcome.began)
+    }
+
+    fn over_at(&self, number: usize) -> Option<Duration> {
+        let step = &self.scenario.steps[number];
+        let ends_by_itself = step.downtime.is_none() && !step.action.is_request();
+        let struck = self.struck_at(number).filter(|_| ends_by_itself);
+        self.steps.end(number).or(struck.map(|struck| struck + step.time_to_end()))
+    }
+
+    /// The moment at which the story goes on without a step, once that has come.
+    fn await_timeout(&self, story: &Story, step: usize) -> Awaited {
+        let deadline = self.began(step).map(|began| {
+            if self.scenario.steps[step].action.is_request() && !self.steps.is_retried(step) {
+                began + self.scenario.config.slowest().request_timeout + self.client_timeout()
+            } else {
+                began.max(story.over) + story.timeout
+            }
+        });
+        deadline.filter(|deadline| *deadline <= self.now()).ok_or(self.now() + POLL_INTERVAL)
+    }
+
+    fn await_strike(&self, story: &mut Story, step: usize) -> Awaited {
+        self.close_steps(story);
+        self.struck_at(step).map_or_else(|| self.await_timeout(story, step), Ok)
+    }
+
+    fn close_steps(&self, story: &mut Story) {
+        let Story { open, over, .. } = story;
+        open.retain(|step| self.over_at(*step).inspect(|end| *over = *end.max(over)).is_none());
+    }
+
+    /// When all planned steps are over. A fault that is still armed after the `grace` counts as over.
+    fn await_end(&mut self, story: &mut Story, grace: Option<Duration>) -> Awaited {
+        self.close_steps(story);
+        let mut end = story.over;
+        for &number in &story.open {
+            let step = &self.scenario.steps[number];
+            let is_idle =
+                step.is_armed() && !step.awaits_expiry() && self.struck_at(number).is_none();
+            let passed = self.began(number).zip(grace.filter(|_| is_idle)).map(|(at, it)| at + it);
+            if let Some(passed) = passed.filter(|passed| *passed <= self.now()) {
+                end = end.max(passed);
+            } else {
+                end = end.max(self.await_timeout(story, number)?);
+                self.steps.set_end(number, end);
+            }
+        }
+        Ok(end)
+    }
+
+    /// When the earlier steps are over and, if this one is aimed at the leader, there is a primary.
+    fn await_turn(&mut self, story: &mut Story, step: usize) -> Awaited {
+        let grace = story.grace.filter(|_| !self.clients.are_of_user());
+        let end = self.await_end(story, grace)?;
+        let is_leader = |it: &Selector| {
+            matches!(it, Selector::Role(RoleFilter::Leader | RoleFilter::Primary, _))
+        };
+        if !self.shows_roles() || !self.scenario.steps[step].variables.members.iter().any(is_leader)
+        {
+            Ok(end)
+        } else if self.now() < end {
+            Err(end)
+        } else if self.running_primary().is_some() || self.now() >= end + story.timeout {
+            Ok(self.now())
+        } else {
+            Err(self.now() + POLL_INTERVAL)
+        }
+    }
+
+    /// Since when one primary has served after the steps, once that is `length` ago.
+    fn await_service(&mut self, story: &mut Story, check: usize, length: Duration) -> Awaited {
+        let end = self.await_end(story, story.grace)?;
+        if self.now() < end || !self.shows_roles() {
+            return if self.shows_roles() { Err(end) } else { Ok(end) };
+        }
+        let primary = self.running_primary().filter(|primary| self.can_lead(*primary));
+        story.serving =
+            story.serving.filter(|(member, since)| Some(*member) == primary && *since >= end);
+        story.serving = story.serving.or(primary.map(|primary| (primary, self.now())));
+        let applied = |member| self.observers.oracle().stored(member).map(|state| state.applied);
+        let has_served = story.serving.is_some_and(|(primary, since)| {
+            // The store of a member that has just restarted may lack what the cluster has.
+            let lags = |it| self.are_connected(primary, it) && applied(it) < applied(primary);
+            let reads_member = self.expectations[check].expect.member.is_some();
+            self.now() >= since + length && !(reads_member && self.members().any(lags))
+        });
+        if has_served || self.now() >= end + story.timeout + length {
+            Ok(self.now() - length)
+        } else {
+            Err(self.now() + POLL_INTERVAL)
+        }
+    }
+
+    /// Moves the fixed times after the steps, now that those last at least until `end`.
+    fn postpone_end(&mut self, story: &mut Story, end: Duration) {
+        if !story.is_over && end > story.expected_end {
+            self.postpone_from(story.expected_end, end - story.expected_end);
+            story.expected_end = end;
+        }
+    }
+
+    /// Prolongs the run, if it would end before this time.
+    fn run_until(&mut self, time: Duration) {
+        self.postpone_from(self.scenario.duration, time.saturating_sub(self.scenario.duration));
+    }
+
+    /// The timers of the times that move are set again when they fire.
+    fn postpone_from(&mut self, from: Duration, by: Duration) {
+        let expects = self.expectations.iter_mut().map(|it| &mut it.expect);
+        let checks = expects.filter(|it| it.start == Start::Fixed);
+        let times = checks.flat_map(|it| [&mut it.at].into_iter().chain(&mut it.to));
+        let times = times.chain(self.scenario.ending.as_mut().map(|ending| &mut ending.at));
+        for time in times.chain([&mut self.scenario.duration]).filter(|time| **time >= from) {
+            *time += by;
+        }
+    }
+
+    /// The times that the run has given the scenario, if any was not fixed.
+    pub(super) fn times(&self) -> Option<Times> {
+        self.story.as_ref().map(|_| Times {
+            steps: self.scenario.steps.iter().map(|step| step.at).collect(),
+            expects: self
+                .expectations
+                .all()
+                .iter()
+                .map(|it| (it.expect.at, it.expect.to))
+                .collect(),
+            ending: self.scenario.ending.as_ref().map(|ending| ending.at),
+            duration: self.scenario.duration,
+        })
+    }
+}
