@@ -44,6 +44,7 @@ struct State {
     fault: Option<Fault>,
     power: Power,
     operations: u64,
+    fsyncs: u64,
 }
 
 impl Power {
@@ -125,6 +126,11 @@ impl Disk {
         self.state().operations
     }
 
+    /// How many fsyncs of this file have succeeded.
+    pub fn fsyncs(&self) -> u64 {
+        self.state().fsyncs
+    }
+
     /// Whether both share one file.
     pub fn is(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
@@ -192,6 +198,7 @@ impl StorageBackend for Disk {
 
     fn sync_data(&self) -> io::Result<()> {
         let state = &mut *self.operate(Fault::FailedFsync)?;
+        state.fsyncs += 1;
         state.synced_len = state.written.len();
         state.dirty.clear();
         Ok(())

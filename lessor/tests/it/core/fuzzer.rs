@@ -288,7 +288,7 @@ fn snapshot_at_any_index_converges() {
             recovered.recover(Instant::from_secs(5), &before.snapshot).expect("its own snapshot");
             assert_same("the recovered digest is", recovered.digest(), before.digest, identity);
             let after = fold(recovered, suffix);
-            assert_state("the copy", &after.snapshot, &whole.snapshot);
+            assert_state("the copy's `snapshot()`", &after.snapshot, &whole.snapshot);
             assert_same("the copy's last digest is", after.digest, whole.digest, identity);
             let changes = before.changes.iter().chain(&after.changes).zip(&whole.changes);
             for (command, (actual, expected)) in log.iter().zip(changes) {

@@ -362,7 +362,7 @@ impl Harness {
             return;
         }
         let snapshot = core.snapshot();
-        assert_state("the core", &snapshot, &model.snapshot());
+        assert_state("the result of `snapshot()`", &snapshot, &model.snapshot());
         let stored = Snapshot {
             leases: self.leases.values().copied().collect(),
             items: self.items.iter().map(|(item, id)| (item.clone(), *id)).collect(),

@@ -10,7 +10,7 @@ use test_support::fuzz::{self, Fuzzer, Offers, when};
 
 use super::history::{Ask, History, MIN_TTL};
 use super::load;
-use super::member::{Disk, Entry, Keys, Member, Snapshot};
+use super::member::{Disk, Entry, Keys, Member, Snapshot, describe};
 
 type Case = fuzz::Case<Step>;
 
@@ -442,8 +442,16 @@ impl World {
 
     fn check(&self, case: &Case) {
         case.reach("two primaries", self.members.iter().all(|it| it.leases.lessor().is_primary()));
-        for member in &self.members {
-            assert_eq!(member.snapshot(), self.snapshots[member.applied], "members disagree");
+        for (number, member) in self.members.iter().enumerate() {
+            let actual = member.snapshot();
+            let expected = &self.snapshots[member.applied];
+            assert!(
+                actual == *expected,
+                "after entry {}, `snapshot()` of member {number} returns {}; expected {}",
+                member.applied,
+                describe(&actual),
+                describe(expected)
+            );
         }
         self.history.check(self.now, REQUEST_TIMEOUT);
     }

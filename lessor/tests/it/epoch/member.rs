@@ -96,3 +96,15 @@ impl Member {
         self.applied = applied;
     }
 }
+
+/// Says what a snapshot restores to.
+pub(super) fn describe((bytes, keys): &Snapshot) -> String {
+    let mut leases = EpochLessor::<usize>::new(&Config::default(), ELECTION_TIMEOUT, 0);
+    let len = bytes.as_ref().map_or(0, Vec::len);
+    match leases.restore(Instant::ZERO, bytes.as_deref()) {
+        Ok(()) => {
+            format!("{len} bytes with {:?}, beside the keys {keys:?}", leases.lessor().snapshot())
+        }
+        Err(error) => format!("{len} bytes that `restore` refuses: {error}"),
+    }
+}

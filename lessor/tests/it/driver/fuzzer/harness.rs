@@ -173,7 +173,9 @@ impl<'a> Harness<'a> {
         }
         self.sleep(10 * SECOND).await;
         while !shared.lock().engine.tap.subscribers.is_empty() {
-            subscribers::step(&mut shared.lock());
+            let drops = shared.lock().one_in(8);
+            let step = if drops { subscribers::drop_stream } else { subscribers::read };
+            step(&mut shared.lock());
             self.check().await;
         }
         shared.lock().say("all clients leave");

@@ -48,6 +48,11 @@ impl HostTables for Keys {
         Ok(reply(index))
     }
 
+    fn delete_values_of(&mut self, _: &WriteTransaction, id: LeaseId) -> Result<(), redb::Error> {
+        self.0.lock().store.deletions.ended.push(id);
+        Ok(())
+    }
+
     fn save(&mut self, read: &ReadTransaction) -> Result<Vec<u8>, redb::Error> {
         if self.0.lock().store.fails_to_save {
             return Err(redb::Error::TableDoesNotExist(fail_or_panic(&self.0, REASON.into())));
@@ -129,6 +134,8 @@ pub(super) struct Deletions {
     attempts: Vec<(LeaseId, Option<String>)>,
     /// The disk's error, if the deleter was the first to meet it. redb reports it only once, and then fails every call.
     pub(super) storage_error: Option<String>,
+    /// The calls of `delete_values_of` in this commit.
+    ended: Vec<LeaseId>,
     last_retried: Option<LeaseId>,
     /// When the current delay before a retry began, and its length.
     backoff: Option<(Instant, Duration)>,
@@ -152,6 +159,13 @@ pub(super) fn handle_opened(world: &mut World, store: &RedbBackend) {
 }
 
 pub(super) fn handle_commit(world: &mut World, store: &RedbBackend, transaction: &Transaction) {
+    let ended = transaction.changes.iter().filter_map(|change| {
+        let Change::Write(Write::DeleteLease(id)) = change else { return None };
+        (world.store.host == Host::Tables).then_some(*id)
+    });
+    let ended = Vec::from_iter(ended);
+    let calls = std::mem::take(&mut world.store.deletions.ended);
+    expect_eq("the leases that a commit passes to `delete_values_of`", &ended, &calls);
     let mut committed = committed_calls(world, store).into_iter().peekable();
     let failures = world.store.deletions.attempts.iter().filter(|it| it.1.is_some()).count();
     let limit = knobs::MAX_DELETER_FAILURES.get();

@@ -6,11 +6,12 @@ use std::time::Duration;
 use lessor::concurrency::{Error, Session};
 use lessor::driver::{CallError, KeepAlive};
 use lessor::{Instant, LeaseId, RequestError};
+use tokio::task::JoinHandle;
 
 use super::engine::expect_running;
 use super::runtime::Stepped;
-use super::world::{Mark, SECOND, World, expect_eq};
-use super::{Client, network, poll_once, requests};
+use super::world::{Mark, SECOND, Shared, World, expect_eq};
+use super::{Client, Name, network, poll_once, requests};
 
 /// How long a session tries to open or to close.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -67,6 +68,9 @@ pub(super) async fn keep_alive(Client { shared, handle, name, turn }: Client) {
             () = shared.idle.notified() => promise.check_guard(&shared.lock(), &guard),
             reason = guard.lost() => break reason,
             () = turn.notified() => {
+                if shared.lock().one_in(2) {
+                    return drop_when_due(&shared, name, guard, promise.ttl, task).await;
+                }
                 shared.lock().say(format_args!("{name} drops its renewing task"));
                 task.abort();
                 if task.await.is_err() && shared.lock().now() < guard.deadline() {
@@ -89,6 +93,26 @@ pub(super) async fn keep_alive(Client { shared, handle, name, turn }: Client) {
     expect_eq("the validity of a lost keep-alive", &false, &guard.is_valid());
     expect_eq("the time left to a lost keep-alive", &Duration::ZERO, &guard.remaining());
     expect_eq("the second report of a loss", &Some(reason), &poll_once(guard.lost()));
+}
+
+/// Drops a guard just before or after its task sends a renew.
+async fn drop_when_due(
+    shared: &Shared,
+    name: Name,
+    guard: KeepAlive,
+    ttl: Duration,
+    task: JoinHandle<()>,
+) {
+    tokio::time::sleep(guard.remaining().saturating_sub(ttl * 2 / 3)).await;
+    let yields = shared.lock().index(3);
+    for _ in 0..yields {
+        tokio::task::yield_now().await;
+    }
+    shared.lock().say(format_args!("{name} drops its guard"));
+    drop(guard);
+    let rule =
+        |_: &mut World| panic!("expected a renewing task to end with its guard, but it runs");
+    drop(shared.checking(task, rule).await);
 }
 
 pub(super) async fn session(Client { shared, handle, name, turn }: Client) {

@@ -26,6 +26,7 @@ pub(super) enum Action {
     Subscribe,
     GrantShortLeases,
     ReadExpired,
+    DropStream,
     KeepAlive,
     OpenSession,
     Lock,
@@ -68,6 +69,7 @@ pub(super) fn offer(world: &World, clients: usize, offers: &mut Offers<Action>) 
     offers.optional(when(has_room && subscribers < 2, 10), Action::Subscribe);
     offers.add(when(has_room && subscribers > 0, 3), Action::GrantShortLeases);
     offers.add(when(subscribers > 0, 6), Action::ReadExpired);
+    offers.add(when(subscribers > 0, 1), Action::DropStream);
     offers.optional(when(has_room, 6), Action::KeepAlive);
     offers.add(when(has_room && sessions < world.locks.max_sessions, 30), Action::OpenSession);
     offers.add(when(has_room && sessions > 0, 10), Action::Lock);
@@ -139,9 +141,10 @@ pub(super) async fn take(harness: &mut Harness<'_>, action: Action) {
         Action::GrantShortLeases => harness.start(calls::short_leases),
         Action::ReadExpired => {
             harness.check().await;
-            subscribers::step(&mut world());
+            subscribers::read(&mut world());
             harness.settle().await;
         }
+        Action::DropStream => drop_stream(harness).await,
         Action::KeepAlive => harness.start(sessions::keep_alive),
         Action::OpenSession => harness.start(sessions::session),
         Action::Lock if harness.case.one_in(6) => harness.start(|it| User::new(it).race()),
@@ -230,6 +233,20 @@ pub(super) fn end_fault(world: &mut World, fault: Fault) {
 pub(super) fn stop(harness: &mut Harness<'_>) {
     harness.shared.lock().say("a client stops the engine");
     harness.start(|client| engine::stop(client.shared, client.handle));
+}
+
+/// Drops a subscriber's stream at an idle driver, or at any point of a change.
+async fn drop_stream(harness: &mut Harness<'_>) {
+    harness.check().await;
+    if harness.shared.lock().engine.handle.is_some() && !harness.case.one_in(3) {
+        let request = requests::draw_change(&mut harness.shared.lock());
+        harness.call(request);
+        for _ in 0..harness.case.below(6) {
+            tokio::task::yield_now().await;
+        }
+    }
+    subscribers::drop_stream(&mut harness.shared.lock());
+    harness.settle().await;
 }
 
 fn draw_time(harness: &Harness<'_>) -> Duration {

@@ -183,10 +183,16 @@ impl TestStore {
         let streams = self.shared.lock().one_in(2);
         let stream = copy.changes.pop_if(|it| streams && matches!(it, Change::HostState(_)));
         self.shared.lock().say(format_args!("  the store commits up to {applied}"));
+        let disk = self.shared.lock().store.inode.disk.clone();
+        let fsyncs = disk.fsyncs();
         self.write(|redb| match stream {
             Some(Change::HostState(saved)) => redb.commit_snapshot(copy, Cursor::new(saved)),
             _ => redb.commit(copy),
         })?;
+        assert!(
+            disk.fsyncs() > fsyncs,
+            "expected an fsync in the commit up to {applied}, but got none"
+        );
         let stored = intact(self.redb.load());
         let mut state = StateAt::from(stored.clone());
         intact(self.redb.write_host_state(&mut state.host));

@@ -50,13 +50,15 @@ pub(super) async fn subscribe(shared: Shared, handle: Handle) {
     }
 }
 
-/// Lets a subscriber read once, or drop its stream.
-pub(super) fn step(world: &mut World) {
+pub(super) fn drop_stream(world: &mut World) {
     let position = world.index(world.engine.tap.subscribers.len());
-    if world.one_in(8) {
-        world.say(format_args!("subscriber {position} drops its stream"));
-        return drop(world.engine.tap.subscribers.remove(position));
-    }
+    world.say(format_args!("subscriber {position} drops its stream"));
+    drop(world.engine.tap.subscribers.remove(position));
+}
+
+/// Lets a subscriber read once.
+pub(super) fn read(world: &mut World) {
+    let position = world.index(world.engine.tap.subscribers.len());
     world.say(format_args!("subscriber {position} reads"));
     let is_stream = world.one_in(2);
     let Subscriber { stream, unread } = &mut world.engine.tap.subscribers[position];
