@@ -320,6 +320,33 @@ fn crash_during_snapshot_install() {
     }
 }
 
+/// The entry that the rejection asks for is compacted, and a snapshot could not raise the follower's match index.
+#[test]
+fn stale_rejection_starts_no_snapshot() {
+    let (mut world, leader, follower) = World::settled(1);
+    for _ in 0..40 {
+        world.propose(leader);
+        world.run(1);
+    }
+    world.foreign.push(leader);
+    world.run(2);
+    world.foreign.clear();
+    let mut packet = world.outbound.drain(..).rfind(|it| it.from == follower).unwrap();
+    let envelope = codec::decode(&packet.bytes).unwrap();
+    let progress = world.machine(leader).peer.node.raft.mut_prs().get_mut(follower).unwrap();
+    progress.become_probe();
+    let mut rejection = envelope.message.unwrap();
+    rejection.msg_type = raft::eraftpb::MessageType::MsgAppendResponse;
+    rejection.reject = true;
+    rejection.index = progress.matched;
+    packet.bytes = codec::encode(&envelope.stores, None, Some(&rejection));
+    world.receive(&packet);
+    world.propose(leader);
+    world.run(30);
+    assert_eq!(world.machine(leader).peer.stats().snapshots_sent, 0);
+    assert_eq!(world.checker.applied(MemberId(follower)), world.end);
+}
+
 #[test]
 fn corrupt_chunk_is_resent() {
     let (mut world, leader, follower) = World::with_lagging_follower();
