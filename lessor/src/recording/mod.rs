@@ -291,6 +291,27 @@ impl<'a> Reader<'a> {
         self.block.len() + self.rest.len()
     }
 
+    /// Whether the [unread](Self::unread) bytes are more than the incomplete block that a crash can leave.
+    #[must_use]
+    pub fn is_corrupt(&self) -> bool {
+        // A power loss can leave zeros in place of the last writes. No record ends with that many.
+        let zeros = self.rest.iter().rev().take_while(|byte| **byte == 0).count();
+        let is_lost = zeros >= 64 || zeros == self.rest.len();
+        let written = if is_lost { &self.rest[..self.rest.len() - zeros] } else { self.rest };
+        let Some((&[a, b, c, d, ref sum @ ..], records)) = written.split_first_chunk::<8>() else {
+            return !self.block.is_empty();
+        };
+        // If a prefix has the checksum, then the block is whole and its length is corrupt.
+        let mut checksum = Checksum::default();
+        let completes = |byte: &u8| {
+            checksum.push(*byte);
+            checksum.clone().finish() == u32::from_le_bytes(*sum)
+        };
+        !self.block.is_empty()
+            || u64::from(u32::from_le_bytes([a, b, c, d])) <= records.len() as u64
+            || records.iter().any(completes)
+    }
+
     /// The records of the next block, if it is intact.
     fn next_block(&self) -> Option<(&'a [u8], &'a [u8])> {
         let (head, rest) = self.rest.split_at_checked(8)?;

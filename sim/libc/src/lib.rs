@@ -16,7 +16,7 @@
 //! | `syscall(SYS_getrandom)` | Calls `getrandom`, which madsim seeds; also between the turns of a [simulation](enter_simulation). |
 //! | `sigaction` | Installs nothing, and keeps the handler of SIGTERM for [`raise_sigterm`]. |
 //! | `pthread_create` | Fails unless the thread is [admitted](Process::admit_thread). |
-//! | `exit` | Reports the call, and fails the test program; also outside a process, after [`forbid_exit`]. |
+//! | `exit` | Reports the call, and fails the test program; also outside a process, after [`enter_run`]. |
 //!
 //! An allocator may call these functions, so outside a process none of them allocates.
 //!
@@ -35,7 +35,7 @@ mod wire;
 pub use self::descriptors::{Reservation, is_out_of_descriptors, reserve_descriptors};
 pub use self::options::{KeepAlive, Timeouts};
 pub use self::overrides::raise_sigterm;
-pub use self::process::{Call, Entered, Process, Settings, enter_simulation, forbid_exit};
+pub use self::process::{Call, Entered, Process, Settings, enter_run, enter_simulation};
 pub use self::socket::{Attempt, Backlog};
 pub use self::sys::{can_fix_addresses, fix_addresses};
 pub use self::wire::{Options, Wire};

@@ -16,7 +16,7 @@ thread_local! {
     /// Guards `CURRENT`, whose first use on a thread allocates to register a destructor. This flag has no destructor.
     static HAS_ENTERED: Cell<bool> = const { Cell::new(false) };
     static IS_SIMULATION: Cell<bool> = const { Cell::new(false) };
-    static MAY_EXIT: Cell<bool> = const { Cell::new(true) };
+    static IS_RUN: Cell<bool> = const { Cell::new(false) };
 }
 
 /// What a process knows of its surroundings.
@@ -134,24 +134,25 @@ impl Drop for Entered {
 }
 
 /// Marks this thread as a simulation's thread. From now on it starts only those threads that a process
-/// [admits](Process::admit_thread), and its random numbers are seeded even while no process is running.
+/// [admits](Process::admit_thread).
 pub fn enter_simulation() {
     IS_SIMULATION.set(true);
 }
 
-/// Makes an `exit` on this thread fail the test program, whatever its code.
-pub fn forbid_exit() {
-    MAY_EXIT.set(false);
+/// Marks this thread as that of a run. Its random numbers are seeded even while no process is running, as they are on
+/// macOS, and an `exit` fails the test program, whatever its code.
+pub fn enter_run() {
+    IS_RUN.set(true);
 }
 
 pub(crate) fn may_exit() -> bool {
-    MAY_EXIT.get()
+    !IS_RUN.get()
 }
 
 /// Whether this thread's random numbers are seeded. That holds outside a process too, because members and clients share
 /// the thread's `thread_rng`, which its first caller initialises.
 pub(crate) fn is_seeded() -> bool {
-    IS_SIMULATION.get() || Process::current().is_some()
+    IS_RUN.get() || Process::current().is_some()
 }
 
 pub(crate) fn may_start_thread() -> bool {

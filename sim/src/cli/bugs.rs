@@ -12,7 +12,8 @@ pub(crate) use self::args::{BUGS_HELP, BugsArgs};
 use self::bank::{BASELINE, Bank};
 use self::run::{Measured, Run};
 use super::Tool;
-use super::output::{BAD_INPUT, REGRESSED, Target, count, print, print_error};
+use super::output::{BAD_INPUT, REGRESSED, count, print, print_error};
+use super::target::Target;
 use crate::campaign::bank::{Baseline, Bug, Figures};
 
 mod args;

@@ -17,7 +17,10 @@ use crate::record::report::Report;
 use super::Tool;
 use super::input::{as_seed, generate_or_load};
 use super::output::{BAD_INPUT, print_error};
+use super::target::{Kind, Target};
+use crate::model::file;
 use crate::model::shell::quote_path;
+use crate::scenario::{MOST_BYTES, read_text};
 
 #[derive(Args)]
 pub(crate) struct BundleArgs {
@@ -56,13 +59,12 @@ pub(crate) fn run(tool: &Tool, args: &BundleArgs) -> u8 {
         Ok(scenario) => scenario,
         Err(code) => return code,
     };
-    let path = args.output.clone().unwrap_or_else(|| format!("{}.zip", scenario.name).into());
-    print_error(&format!(
-        "replaying {}, seed {}, for {}",
-        scenario.name,
-        scenario.seed,
-        path.display()
-    ));
+    let named = args.output.as_deref().map(|it| Ok((it, Target::open_for(Kind::Bundle, it)?)));
+    let named = match named.transpose() {
+        Ok(named) => named,
+        Err(code) => return code,
+    };
+    print_error(&format!("replaying {}, seed {}", scenario.name, scenario.seed));
     let report = tool.testbed.run(&scenario, Job::Focus(&tool.testbed.run(&scenario, Job::Plain)));
     let explained = tool.testbed.run(&scenario, Job::Explain(&report));
     let about = About::of(tool, &report);
@@ -72,15 +74,25 @@ pub(crate) fn run(tool: &Tool, args: &BundleArgs) -> u8 {
     } else if is_one(&args.what) {
         read(&args.what).ok().map(|(_, text)| text)
     } else {
-        fs::read_to_string(&args.what).ok()
+        read_text(&args.what).ok()
     };
     let text = text.unwrap_or_else(|| scenario.to_toml());
-    let written = pack(&text, &report, &explained, &about)
-        .and_then(|bytes| fs::write(&path, bytes).map_err(|error| error.to_string()));
-    if let Err(error) = written {
-        print_error(&format!("{}: cannot write the bundle: {error}", path.display()));
-        return BAD_INPUT;
-    }
+    let written = pack(&text, &report, &explained, &about).and_then(|bytes| match named {
+        Some((path, target)) => target.write_bytes(&bytes).map(|()| path.to_owned()),
+        None => {
+            let path = format!("{}.zip", scenario.name);
+            file::add(path.as_ref(), &bytes)
+                .map_err(|error| format!("{path}: cannot write the result: {error}"))
+        }
+    });
+    let path = match written {
+        Ok(path) if path == Path::new("-") => return 0,
+        Ok(path) => path,
+        Err(error) => {
+            print_error(&error);
+            return BAD_INPUT;
+        }
+    };
     super::output::print(&format!(
         "{}: {}, hash {}\n  replay it with:\n    {} replay {}\n",
         path.display(),
@@ -157,29 +169,29 @@ fn pack(
 
 /// Whether the path names a bundle, judging by its extension or by the ZIP signature, since `--output` takes any name.
 pub(super) fn is_one(path: &Path) -> bool {
-    let has_signature = || {
-        let mut start = [0; 4];
-        let read = fs::File::open(path).and_then(|mut file| file.read_exact(&mut start));
-        read.is_ok() && start == *b"PK\x03\x04"
-    };
     path.extension().is_some_and(|extension| extension == "zip")
-        || path.is_file() && has_signature()
+        || Kind::of(path) == Some(Kind::Bundle)
 }
 
 /// Returns a bundle's metadata and the text of its scenario.
 pub(super) fn read(path: &Path) -> Result<(About, String), String> {
     let wrong =
         |what: String| format!("{}: {what}; name a file written by `bundle`", path.display());
-    let bytes = fs::read(path).map_err(|error| wrong(error.to_string()))?;
-    let mut archive =
-        ZipArchive::new(Cursor::new(bytes)).map_err(|error| wrong(error.to_string()))?;
+    if !fs::metadata(path).map_err(|error| wrong(error.to_string()))?.is_file() {
+        return Err(wrong("it is not a regular file".to_owned()));
+    }
+    let file = fs::File::open(path).map_err(|error| wrong(error.to_string()))?;
+    let mut archive = ZipArchive::new(file).map_err(|error| wrong(error.to_string()))?;
     let mut entry = |name: &str| {
         let missing =
             |error: &dyn std::fmt::Display| wrong(format!("{name} cannot be read: {error}"));
         let file = archive.by_name(name).map_err(|error| missing(&error))?;
         let mut text = String::new();
-        file.take(MAX_BYTES).read_to_string(&mut text).map_err(|error| missing(&error))?;
-        Ok::<_, String>(text)
+        let read = file.take(MOST_BYTES + 1).read_to_string(&mut text);
+        if read.map_err(|error| missing(&error))? as u64 > MOST_BYTES {
+            return Err(wrong(format!("{name} has more than {MOST_BYTES} bytes")));
+        }
+        Ok(text)
     };
     let about = entry(ABOUT)?;
     let scenario = entry(SCENARIO)?;
@@ -220,8 +232,6 @@ fn is_of(program: &Path, sources: &str) -> bool {
 const SCHEMA: &str = "lessor-sim/bundle@1";
 const ABOUT: &str = "about.json";
 const SCENARIO: &str = "scenario.toml";
-/// The limit on the bytes read from one archive entry, far above the size of any scenario.
-const MAX_BYTES: u64 = 16 << 20;
 
 pub(crate) const BUNDLE_HELP: &str = "\
 Examples:

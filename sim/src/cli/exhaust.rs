@@ -11,7 +11,8 @@ use crate::campaign::exhaust::{Bounds, Counterexample, Depth, exhaust};
 use crate::record::report::Verdict;
 
 use super::interrupt::Interrupt;
-use super::output::{INTERRUPTED, Target, count, print, print_error};
+use super::output::{INTERRUPTED, count, print, print_error};
+use super::target::Target;
 
 #[derive(Args)]
 pub(crate) struct ExhaustArgs {

@@ -8,15 +8,14 @@ use std::time::Duration;
 use clap::Args;
 
 use self::failures::FAILURES;
-pub(super) use self::failures::{Failures, SCENARIO, TIMELINE, keep};
+pub(super) use self::failures::{Failures, SCENARIO, TIMELINE, keep, place};
 use self::summary::{smoke_test_failure, summary};
 use super::Tool;
 use super::input::{seed, shard, time};
 use super::interrupt::Interrupt;
-use super::output::{
-    BAD_INPUT, INTERRUPTED, NOTHING_RAN, Target, count, painted, print, print_error,
-};
+use super::output::{BAD_INPUT, INTERRUPTED, NOTHING_RAN, count, painted, print, print_error};
 use super::progress::Progress;
+use super::target::Target;
 use crate::campaign::machine::try_machine;
 use crate::campaign::pool::cores;
 use crate::campaign::seeds::{Plan, Tally, run_campaign};
@@ -175,10 +174,8 @@ fn exit_on_hang(command: &str, scenario: &Script, at: Duration) -> ! {
     ));
     Record::Hung { seed }.write().unwrap_or_else(|error| print_error(&error));
     let directory = Path::new(FAILURES).join(format!("hang/seed-{seed}"));
-    let file = directory.join(SCENARIO);
-    match std::fs::create_dir_all(&directory)
-        .and_then(|()| std::fs::write(&file, scenario.to_toml()))
-    {
+    let file = place(&directory, SCENARIO, scenario);
+    match crate::model::file::replace(&file, scenario.to_toml().as_bytes()) {
         Ok(()) => print_error(&format!(
             "  look for a loop or a deadlock with a debugger on: {command} replay {}",
             quote_path(file)

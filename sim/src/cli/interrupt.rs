@@ -1,9 +1,11 @@
-//! Ctrl-C handling. The first stops the work at the next safe point, and the second ends the
-//! process.
+//! Ctrl-C and SIGTERM stop the work at the next safe point. A second Ctrl-C ends the process.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::iterator::Signals;
 
 use super::output::{INTERRUPTED, print_error};
 
@@ -16,18 +18,26 @@ pub(crate) struct Interrupt {
 }
 
 impl Interrupt {
-    /// Installs the Ctrl-C handler. `then` describes the effect of the first Ctrl-C.
+    /// Installs the signal handlers. `then` describes the effect of the first signal.
+    #[expect(clippy::disallowed_methods, reason = "the thread touches no replay")]
     pub(crate) fn listen(then: &'static str) -> Self {
         let interrupt = Self::default();
         let handler = interrupt.clone();
-        // Without a handler an interrupt just ends the process, which is harmless too.
-        let _ = ctrlc::set_handler(move || {
-            if handler.requested.swap(true, Ordering::Relaxed) {
-                print_error("interrupted again: stopping now, without a summary");
-                std::process::exit(INTERRUPTED.into());
+        // Without a handler a signal just ends the process.
+        let Ok(mut signals) = Signals::new([SIGINT, SIGTERM]) else { return interrupt };
+        std::thread::spawn(move || {
+            for signal in &mut signals {
+                if !handler.requested.swap(true, Ordering::Relaxed) {
+                    let running = handler.describe();
+                    print_error(&format!(
+                        "interrupted: {then}{running}; press Ctrl-C again to stop now"
+                    ));
+                // `timeout` sends SIGTERM twice: to the process, and to its group.
+                } else if signal == SIGINT {
+                    print_error("interrupted again: stopping now, without a summary");
+                    std::process::exit(INTERRUPTED.into());
+                }
             }
-            let running = handler.describe();
-            print_error(&format!("interrupted: {then}{running}; press Ctrl-C again to stop now"));
         });
         interrupt
     }

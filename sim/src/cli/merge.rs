@@ -11,7 +11,8 @@ use crate::host::HostError;
 
 use super::Tool;
 use super::fuzz::{Failures, files, show};
-use super::output::{BAD_INPUT, INTERRUPTED, Target, print_error};
+use super::output::{BAD_INPUT, INTERRUPTED, print_error};
+use super::target::Target;
 
 #[derive(Args)]
 pub(crate) struct MergeArgs {
@@ -143,9 +144,11 @@ fn load(file: &Path) -> Result<Results, String> {
     if !std::fs::metadata(file).map_err(failed)?.is_file() {
         return Err("it is not a regular file".to_owned());
     }
-    let text = std::fs::read(file).map_err(failed)?;
     let not_ours = |error| format!("it was not written by `fuzz --json`: {error}");
-    let head: Head = serde_json::from_slice(&text).map_err(not_ours)?;
+    // A stream stops at the first byte that is not JSON, however large the file is.
+    let stream = std::io::BufReader::new(std::fs::File::open(file).map_err(failed)?);
+    let head: Head = serde_json::from_reader(stream).map_err(not_ours)?;
+    let text = std::fs::read(file).map_err(failed)?;
     match head.schema {
         SCHEMA => serde_json::from_slice(&text).map(Results::Generated).map_err(not_ours),
         FIRST_SCHEMA..=FILES_SCHEMA => {

@@ -45,6 +45,7 @@ mod recording;
 mod replay;
 mod run;
 mod shrink;
+mod target;
 mod why;
 
 /// Replays seeded scenarios of promotion, demotion, crash and recovery against the lease engine.

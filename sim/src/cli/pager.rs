@@ -23,7 +23,7 @@ fn is_shown(text: &str) -> bool {
     let spawned = Command::new("sh").args(["-c", pager]).stdin(Stdio::piped()).spawn();
     let Ok(mut pager) = spawned else { return false };
     // Ignore Ctrl-C and leave it to the pager, which would lose its terminal if this process ended first.
-    let _ = ctrlc::set_handler(|| {});
+    let _ = signal_hook::flag::register(signal_hook::consts::SIGINT, std::sync::Arc::default());
     if let Some(mut input) = pager.stdin.take() {
         let plain = AutoStream::choice(&io::stdout()) == ColorChoice::Never;
         let text = if plain { strip_str(text).to_string() } else { text.to_owned() };

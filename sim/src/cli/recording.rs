@@ -15,6 +15,7 @@ use super::interrupt::Interrupt;
 use super::output::{BAD_INPUT, print_error};
 use super::progress::Progress;
 use super::replay::{ReplayArgs, Targets, check_members, closer, focus};
+use super::target::Kind;
 
 /// Whether the path names a recording: a directory, or a single `.rec` file.
 pub(super) fn is_one(path: &Path) -> bool {
@@ -89,6 +90,11 @@ fn load(path: &Path) -> Result<Recording, String> {
     };
     let mut read = Vec::new();
     for file in files {
+        if fs::metadata(&file).is_ok_and(|it| !it.is_file() || it.len() > 16)
+            && Kind::of(&file) != Some(Kind::Recording)
+        {
+            return Err(format!("{} is no recording; name another one", file.display()));
+        }
         match fs::read(&file) {
             Ok(bytes) => read.push((file.display().to_string(), bytes)),
             Err(error) => return Err(format!("{}: {error}", file.display())),

@@ -18,12 +18,14 @@ use crate::record::report::{Report, Verdict};
 use crate::scenario::Script;
 
 use super::Tool;
-use super::input::{generate_or_load, seed, time};
+use super::input::{default_directory, generate_or_load, seed, time};
 use super::interrupt::Interrupt;
 use super::output::{
-    BAD_INPUT, INTERRUPTED, Target, count, print, print_error, steps_after_shrink, to_paste,
+    BAD_INPUT, INTERRUPTED, count, print, print_error, steps_after_shrink, to_paste,
 };
 use super::progress::Progress;
+use super::target::{Kind, Target};
+use crate::model::file;
 use crate::model::shell::quote_path;
 
 #[derive(Args)]
@@ -51,9 +53,9 @@ pub(crate) fn run(tool: &Tool, args: &ShrinkArgs) -> u8 {
         Ok(scenario) => scenario.with_seed(args.seed.unwrap_or(scenario.seed)).drawn(),
         Err(code) => return code,
     };
-    // Open the output file first, so that a bad path wastes no work. Without `--output` that must wait, since the name
-    // depends on the violated property.
-    let named = args.output.as_deref().map(|output| Target::open(Some(output))).transpose();
+    // A bad path must waste no work.
+    let named = args.output.as_deref().map(|it| Ok((it, Target::open_for(Kind::Scenario, it)?)));
+    let named = named.transpose();
     let named = match named {
         Ok(named) => named,
         Err(code) => return code,
@@ -75,12 +77,6 @@ pub(crate) fn run(tool: &Tool, args: &ShrinkArgs) -> u8 {
         print_error(&format!("{what}: the scenario is {word}, so there is no failure to shrink"));
         return BAD_INPUT;
     }
-    let default = format!("scenarios/found/{}-{}.toml", goal.to_lowercase(), scenario.name);
-    let output = args.output.clone().unwrap_or_else(|| default.into());
-    let target = match named.map_or_else(|| Target::open(Some(&output)), Ok) {
-        Ok(target) => target,
-        Err(code) => return code,
-    };
     // Keep only the unmet expectation. Otherwise another one that fails for lack of steps would count as the same
     // failure.
     if let (None, Some(miss)) =
@@ -99,7 +95,7 @@ pub(crate) fn run(tool: &Tool, args: &ShrinkArgs) -> u8 {
         progress.say(&format!("violates {goal}, {size} → {}", self::size(best)));
     });
     drop(progress);
-    let code = finish(tool, &scenario, &goal, shrunk, &output, target, &interrupt);
+    let code = finish(tool, &scenario, &goal, shrunk, named, &interrupt);
     if interrupt.is_requested() { INTERRUPTED } else { code }
 }
 
@@ -109,8 +105,7 @@ fn finish(
     scenario: &Script,
     goal: &str,
     shrunk: Shortest,
-    output: &Path,
-    target: Target,
+    named: Option<(&Path, Target)>,
     interrupt: &Interrupt,
 ) -> u8 {
     let mut found = shrunk.scenario;
@@ -149,15 +144,28 @@ fn finish(
     };
     // The findings must name the lines of the new file, which begin below its story.
     found.story = story(&again);
-    let parsed = Script::from_toml(output, &found.to_toml());
+    let directory = default_directory().unwrap_or_else(|| "scenarios".into()).join("found");
+    let default = |suffix: &str| {
+        directory.join(format!("{}-{}{suffix}.toml", goal.to_lowercase(), scenario.name))
+    };
+    let label = named.as_ref().map_or_else(|| default(""), |(path, _)| path.to_path_buf());
+    let parsed = Script::from_toml(label, &found.to_toml());
     let explained = tool.testbed.run(parsed.as_ref().unwrap_or(&found), Job::Explain(&again));
     found.story = story(&explained);
     let text = found.to_toml();
+    let (output, target) = named.map_or_else(
+        || {
+            let path = file::first_free(default, text.as_bytes());
+            (path.clone(), Target::File(path))
+        },
+        |(path, target)| (path.to_owned(), target),
+    );
+    let page = matches!(target, Target::File(_)).then(|| output.with_extension("html"));
     let code = target.write(again.verdict().code(), &text);
-    let looks = output.with_extension("html");
-    if let Err(error) = std::fs::write(&looks, timeline(&explained, &[])) {
-        print_error(&format!("{}: cannot save the timeline: {error}", looks.display()));
-    }
+    let page = page.map(|path| match file::add(&path, timeline(&explained, &[]).as_bytes()) {
+        Ok(path) => format!("  # timeline: {}\n", path.display()),
+        Err(error) => format!("  # {}: cannot save the timeline: {error}\n", path.display()),
+    });
     let how = match (shrunk.complete, interrupt.is_requested()) {
         (true, _) => "nothing more can be removed",
         (false, true) => "interrupted",
@@ -167,11 +175,11 @@ fn finish(
     let command = &tool.called.command;
     let output = quote_path(output);
     print(&format!(
-        "{text}\n  {}\n{}  # timeline: {}\n{}{}{spread}\
+        "{text}\n  {}\n{}{}{}{}{spread}\
          {}: {from} → {to}, {members}, {} s; {} candidates, {how}\n",
         explained.findings().take(5).collect::<Vec<_>>().join("\n  "),
         Evidence::of(&explained).to_text("  | "),
-        looks.display(),
+        page.unwrap_or_default(),
         to_paste("reproduce it", &format!("{command} replay {output}")),
         steps_after_shrink(tool, &output, &output),
         tool.headline(again.verdict(), goal),

@@ -23,8 +23,9 @@ use crate::scenario::Script;
 use super::Tool;
 use super::input::{generate_or_load, seed, time};
 use super::interrupt::Interrupt;
-use super::output::{BAD_INPUT, Heading, INTERRUPTED, Target, print, print_error};
+use super::output::{BAD_INPUT, Heading, INTERRUPTED, print, print_error};
 use super::progress::Progress;
+use super::target::Target;
 
 #[derive(Args)]
 pub(crate) struct WhyArgs {
@@ -119,7 +120,7 @@ pub(crate) fn run(tool: &Tool, args: &WhyArgs) -> u8 {
     });
     let code = match html {
         Target::Nowhere => code,
-        Target::Stdout | Target::File { .. } => {
+        Target::Stdout | Target::Stream(..) | Target::File(_) => {
             let curve =
                 (!moments.is_empty()).then(|| ("why", json!({ "moments": document["moments"] })));
             html.write(code, &timeline(&explained, curve.as_slice()))

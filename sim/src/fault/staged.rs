@@ -46,13 +46,13 @@ pub(crate) struct Load {
     pub(crate) every: Span,
     pub(crate) keys: u16,
     pub(crate) key_bytes: u16,
-    pub(crate) sent: u16,
+    pub(crate) sent: u64,
 }
 
 impl Injector for Load {
     fn on_wake(&mut self, context: &mut Context) {
         let id = self.lease;
-        let number = self.sent % self.keys.max(1);
+        let number = self.sent % u64::from(self.keys.max(1));
         let key = format!("{id}/{number}/{}", "x".repeat(self.key_bytes.into()));
         let request = match self.sent {
             0 => Request::Grant { id: Some(id), ttl: Ttl::from_secs(30) },

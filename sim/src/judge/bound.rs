@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use crate::scenario::{PartName, RAFT_ELECTION_TIMEOUT, Script};
+use crate::scenario::{HOPS_OF_A_REQUEST, PartName, RAFT_ELECTION_TIMEOUT, Script};
 
 /// An operation that must complete within a bound.
 #[derive(Clone, Copy, Debug)]
@@ -74,7 +74,7 @@ impl Bounds {
         let log = scenario.log;
         let configs = scenario.config.own.values().chain([&scenario.config.all]);
         Self {
-            hop: scenario.network.latency + scenario.network.jitter + scenario.disks.latency,
+            hop: scenario.hop(),
             log_delay: log.commit + log.apply + log.confirm,
             election_timeout: if scenario.log_name == PartName::RAFT {
                 scenario.raft_election_timeout().saturating_sub(RAFT_ELECTION_TIMEOUT)
@@ -143,7 +143,7 @@ impl Bounds {
 
     /// Whether a request can complete within its timeout, given the network and the disks.
     pub(crate) fn allows_requests(&self, timeout: Duration) -> bool {
-        8 * self.hop <= timeout
+        HOPS_OF_A_REQUEST * self.hop <= timeout
     }
 }
 

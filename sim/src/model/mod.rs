@@ -1,6 +1,8 @@
-//! Models that depend only on `lessor`: the replicated state, a store's contents, and clocks.
+//! Models that depend only on `lessor`: the replicated state, a store's contents, and clocks. Also the helpers
+//! for text and files.
 
 pub mod clock;
+pub(crate) mod file;
 pub(crate) mod harness;
 mod host_data;
 mod metrics;

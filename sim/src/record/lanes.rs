@@ -46,6 +46,10 @@ struct Row {
 struct Drawing<'e> {
     header: &'e Value,
     events: &'e [Value],
+    /// When each fault is over, by its ID.
+    ends: BTreeMap<Option<u64>, &'e Value>,
+    /// The event that ends each call.
+    responses: BTreeMap<Option<u64>, &'e Value>,
     from: u64,
     to: u64,
     width: usize,
@@ -65,7 +69,14 @@ impl<'e> Drawing<'e> {
         let to = view.to.or(at.map(|at| at + before / 12)).unwrap_or(end).clamp(1, end.max(1));
         let from = view.from.unwrap_or(at.map_or(0, |at| at.saturating_sub(before))).min(to - 1);
         let width = view.columns.saturating_sub(GUTTER).max(20);
-        Self { header, events, from, to, width, text: String::new() }
+        // Of several events with one key, the first counts.
+        let index = |kinds: &[&str], key: &str| {
+            let found = events.iter().rev().filter(|event| kinds.contains(&word(event, "k")));
+            found.map(|event| (number(&event[key]), event)).collect()
+        };
+        let ends = index(&["over"], "id");
+        let responses = index(&["told", "gave-up"], "call");
+        Self { header, events, ends, responses, from, to, width, text: String::new() }
     }
 
     fn text(mut self) -> String {
@@ -152,9 +163,7 @@ impl<'e> Drawing<'e> {
     fn faults(&mut self, name: &str, is_one: impl Fn(&Value) -> bool) {
         let mut row = self.row(name);
         for fault in self.lasting().filter(|fault| is_one(fault)) {
-            let over =
-                self.events.iter().find(|event| event["k"] == "over" && event["id"] == fault["id"]);
-            let to = over.map_or(self.to, time);
+            let to = self.ends.get(&number(&fault["id"])).map_or(self.to, |over| time(over));
             self.fill(
                 &mut row,
                 &Stretch {
@@ -237,11 +246,10 @@ impl<'e> Drawing<'e> {
             self.events.iter().filter(|event| event["k"] == "ask" && self.shows(time(event)));
         let mut leases = Vec::new();
         for lease in violation.chain(requests).map(|event| &event["lease"]) {
-            if !lease.is_null() && !leases.contains(lease) {
+            if leases.len() < MAX_LEASES && !lease.is_null() && !leases.contains(lease) {
                 leases.push(lease.clone());
             }
         }
-        leases.truncate(MAX_LEASES);
         leases
     }
 
@@ -254,10 +262,7 @@ impl<'e> Drawing<'e> {
         for ask in
             self.events.iter().filter(|event| event["k"] == "ask" && event["lease"] == *lease)
         {
-            let ends = |event: &&Value| {
-                ["told", "gave-up"].contains(&word(event, "k")) && event["call"] == ask["call"]
-            };
-            let response = self.events.iter().find(ends);
+            let response = self.responses.get(&number(&ask["call"])).copied();
             let op = word(ask, "op").chars().next().unwrap_or('?').to_ascii_uppercase();
             let to = response.map_or(self.to, time);
             if to < self.from || time(ask) >= self.to {

@@ -10,10 +10,9 @@ use lessor::{
 };
 use serde::Deserialize as _;
 use toml::Spanned;
-use toml::de::DeTable;
 
 use super::deployment::Settings;
-use super::error::{REFERENCE, sentence};
+use super::error::{REFERENCE, pasted, sentence};
 use super::fault::unknown_member;
 use super::file::{self, Ask, File};
 use super::omitted::Omitted;
@@ -24,7 +23,7 @@ use super::span::Span;
 use super::variables::is_member;
 use super::{
     AnswerKind, Environment, Fault, Instruction, PartName, SCHEMA, ScenarioError, Script,
-    ScriptStep, notation, step, upgrade,
+    ScriptStep, notation, spelling, step, upgrade, work,
 };
 
 use self::surroundings::{check_intervals, delays, disks, network};
@@ -37,7 +36,7 @@ pub(super) fn parse(
     text: &str,
     environment: &Environment,
 ) -> Result<Script, ScenarioError> {
-    let Parsed { mut script, ranges, omitted, ending_line } =
+    let Parsed { mut script, ranges, omitted, ending_line, herd_line } =
         parse_with(path, text, environment, &mut |it| it.least)?;
     if !ranges.is_empty() || omitted.any {
         let highest = parse_with(path, text, environment, &mut |it| it.most)?.script;
@@ -54,6 +53,7 @@ pub(super) fn parse(
         );
     }
     changes_of_the_group(&script)
+        .and_then(|()| work::check(&script, herd_line))
         .and_then(|()| notation::check_names(&script, ending_line))
         .map_err(|(line, message)| ScenarioError::Invalid {
             path: path.to_owned(),
@@ -69,6 +69,7 @@ pub(super) struct Parsed {
     ranges: Vec<ranges::Range>,
     omitted: Omitted,
     ending_line: usize,
+    herd_line: usize,
 }
 
 pub(super) fn parse_with(
@@ -86,8 +87,13 @@ pub(super) fn parse_with(
     };
     let diagnostic =
         |diagnostic: Diagnostic| invalid(line(diagnostic.location.start), diagnostic.message);
+    let document = spelling::parse(text).map_err(|error| {
+        let line = error.span().map_or(1, |span| line(span.start));
+        let pasted = text.lines().nth(line - 1).and_then(pasted);
+        invalid(line, pasted.unwrap_or_else(|| sentence(&error)))
+    })?;
     // Another schema may have other fields, so check the version first.
-    let head: file::Head = toml::from_str(text).map_err(syntax)?;
+    let head = file::Head::of(&document).map_err(syntax)?;
     let found = *head.schema.get_ref();
     if !(1..=SCHEMA).contains(&found) {
         let path = path.to_path_buf();
@@ -95,7 +101,8 @@ pub(super) fn parse_with(
         return Err(ScenarioError::OtherSchema { path, line, found });
     }
     let defaults = upgrade::old_defaults(found, head.seed);
-    let mut document = DeTable::parse(text).map_err(syntax)?;
+    // The document will borrow the defaults, so it must be dropped first.
+    let mut document = document;
     let ranges = ranges::substitute(document.get_mut(), &line, choose).map_err(diagnostic)?;
     upgrade::upgrade(document.get_mut(), found, &defaults);
     let omitted = Omitted::find(document.get_mut(), environment.members).map_err(diagnostic)?;
@@ -103,6 +110,7 @@ pub(super) fn parse_with(
     let file = File::deserialize(toml::Deserializer::from(document)).map_err(syntax)?;
     let ending_line =
         file.ending.as_ref().and_then(|it| it.core.first()).map_or(0, |it| line(it.span().start));
+    let herd_line = file.herd.first().map_or(1, |it| line(it.span().start));
     let checker = Checker::new(&file).map_err(diagnostic)?;
     let log_line = file.log.as_ref().map_or(1, |it| line(it.span().start));
     let log = checker.log(file.log).map_err(diagnostic)?;
@@ -180,7 +188,7 @@ pub(super) fn parse_with(
     }
     let filled = scenario.fill_times(&omitted, environment, choose);
     filled.map_err(|message| invalid(line(file.duration.span().start), message))?;
-    Ok(Parsed { script: scenario, ranges, omitted, ending_line })
+    Ok(Parsed { script: scenario, ranges, omitted, ending_line, herd_line })
 }
 
 /// Refuses the first fault that is impossible on this log. Each comes with its location.

@@ -2,7 +2,6 @@
 //! values.
 
 use std::path::{Path, PathBuf};
-use std::str::Utf8Error;
 
 use super::{MOST_BYTES, SCHEMA};
 
@@ -52,11 +51,29 @@ pub enum ScenarioError {
 }
 
 /// The error for a file that is not UTF-8.
-pub(super) fn not_utf8(path: &Path, bytes: &[u8], error: Utf8Error) -> ScenarioError {
-    let text = &bytes[..error.valid_up_to()];
-    let line = text.iter().filter(|byte| **byte == b'\n').count() + 1;
+pub(super) fn not_utf8(path: &Path, decoded: &str) -> ScenarioError {
+    let line =
+        decoded.lines().take_while(|it| !it.contains(char::REPLACEMENT_CHARACTER)).count() + 1;
     let message = "this line is not UTF-8; save the file as UTF-8 text".to_owned();
     ScenarioError::Invalid { path: path.to_path_buf(), line, message }
+}
+
+/// Names what a copy from a web page or a chat has left in a line that is not valid TOML.
+pub(super) fn pasted(line: &str) -> Option<String> {
+    if line.trim_start().starts_with("```") {
+        return Some("``` is a Markdown fence; remove this line".to_owned());
+    }
+    line.chars().find_map(|found| {
+        let (name, remedy) = match found {
+            '\u{a0}' | '\u{202f}' => ("a no-break space", "replace it by a space"),
+            '\u{200b}' | '\u{feff}' => ("a zero-width space", "remove it"),
+            '‘' | '’' | '“' | '”' | '„' => ("a curly quote", "replace it by \""),
+            '–' | '—' | '−' => ("a long dash", "replace it by -"),
+            '\0' => ("a NUL character", "save the file as UTF-8 text"),
+            _ => return None,
+        };
+        Some(format!("this line has {name} (U+{:04X}); {remedy}", u32::from(found)))
+    })
 }
 
 /// Restates a parser error in terms of the file format instead of Rust types.

@@ -7,6 +7,7 @@ use std::ops::Range;
 use serde::{Deserialize, Deserializer, de};
 use strum::VariantNames;
 use toml::Spanned;
+use toml::de::DeTable;
 
 use super::part::PartName;
 use super::span::{Span, SpanOrOff};
@@ -18,6 +19,17 @@ pub(super) struct Head {
     pub(super) schema: Spanned<u64>,
     #[serde(default)]
     pub(super) seed: u64,
+}
+
+impl Head {
+    pub(super) fn of(document: &Spanned<DeTable<'_>>) -> Result<Self, toml::de::Error> {
+        let fields = ["schema", "seed"].map(|key| document.get_ref().get_key_value(key));
+        let fields = fields.into_iter().flatten().map(|(key, value)| (key.clone(), value.clone()));
+        Self::deserialize(toml::Deserializer::from(Spanned::new(
+            document.span(),
+            fields.collect::<DeTable<'_>>(),
+        )))
+    }
 }
 
 #[derive(Deserialize)]

@@ -14,8 +14,8 @@ use super::file::Head;
 use super::notation::{Value, elements};
 use super::omitted::{CheckTime, Omitted};
 use super::{
-    Environment, LONGEST, SCHEMA, Script, ScriptExpect, ScriptStep, Signed, Span, span, upgrade,
-    write,
+    Environment, LONGEST, SCHEMA, Script, ScriptExpect, ScriptStep, Signed, Span, span, spelling,
+    upgrade, write,
 };
 
 /// The ranges of a file, and the keys that it leaves to the defaults. Equality ignores its layout.
@@ -47,10 +47,6 @@ impl Range {
         Self { key: String::new(), label: String::new(), least, most, is_gap: false }
     }
 }
-
-/// The keys that hold a user's text, in which two dots mean nothing.
-const TEXT_KEYS: [&str; 9] =
-    ["after", "call", "client", "holder", "item", "lessee", "lock", "name", "payload"];
 
 impl Script {
     pub(crate) fn ranges(&self) -> &[Range] {
@@ -120,13 +116,14 @@ impl Script {
 impl Ranges {
     /// The file's text, in today's schema and with the script's seed.
     pub(super) fn to_toml(&self, script: &Script) -> String {
-        let head: Head = toml::from_str(&self.text).expect("the file is valid");
+        let document = spelling::parse(&self.text).expect("the file is valid");
+        let head = Head::of(&document).expect("the file is valid");
         let schema = head.schema.into_inner();
         if script.seed == head.seed && schema == SCHEMA {
             return self.text.clone();
         }
         let defaults = upgrade::old_defaults(schema, head.seed);
-        let mut document = DeTable::parse(&self.text).expect("the file is valid");
+        let mut document = document;
         upgrade::upgrade(document.get_mut(), schema, &defaults);
         let mut table = to_table(document);
         table.remove("schema");
@@ -142,7 +139,7 @@ impl PartialEq for Ranges {
 
 /// Parses a valid file without its seed, which a `Table` may be unable to hold.
 pub(super) fn without_seed(text: &str) -> toml::Table {
-    to_table(DeTable::parse(text).expect("the file is valid"))
+    to_table(spelling::parse(text).expect("the file is valid"))
 }
 
 fn to_table(mut document: Spanned<DeTable<'_>>) -> toml::Table {
@@ -234,14 +231,14 @@ fn visit<'t, 'i>(
     value: &'t mut Value<'i>,
     found: &mut dyn FnMut(&'t str, &'t mut Value<'i>),
 ) {
-    if value.get_ref().as_str().is_some_and(|it| it.contains("..") && !TEXT_KEYS.contains(&key)) {
+    if value.get_ref().as_str().is_some_and(|it| it.contains("..")) {
         return found(key, value);
     }
     for element in elements(value) {
         let DeValue::Table(table) = element.get_mut() else { continue };
         for (field, value) in table.iter_mut() {
-            // The other fields of a user's fault mean what the user says.
-            if key != "inject" || field.get_ref() == "for" {
+            let is_table = value.get_ref().is_table() && key != "inject";
+            if is_table || !spelling::is_text(key, field.get_ref()) {
                 visit(field.get_ref(), value, found);
             }
         }

@@ -122,10 +122,12 @@ impl<'de> Deserialize<'de> for Signed {
 
 /// Parses a duration: a sum of terms, as in Go.
 pub(super) fn parse(text: &str) -> Option<Duration> {
-    let mut terms =
-        text.as_bytes().chunk_by(|one, next| !(one.is_ascii_alphabetic() && next.is_ascii_digit()));
-    let sum =
-        terms.try_fold(0_u64, |sum, term| sum.checked_add(millis(str::from_utf8(term).ok()?)?))?;
+    let text = text.trim().to_ascii_lowercase();
+    let mut terms = text
+        .as_bytes()
+        .chunk_by(|one, next| !one.is_ascii_alphabetic() || next.is_ascii_alphabetic());
+    let sum = terms
+        .try_fold(0_u64, |sum, term| sum.checked_add(millis(str::from_utf8(term).ok()?.trim())?))?;
     (!text.is_empty()).then_some(Duration::from_millis(sum))
 }
 
@@ -133,7 +135,7 @@ pub(super) fn parse(text: &str) -> Option<Duration> {
 fn millis(text: &str) -> Option<u64> {
     let unit = text.find(|c: char| !c.is_ascii_digit() && c != '.')?;
     let (number, unit) = text.split_at(unit);
-    let millis_a_unit = match unit {
+    let millis_a_unit = match unit.trim_start() {
         "ms" => 1,
         "s" => 1_000,
         "m" => 60_000,
@@ -176,7 +178,7 @@ mod tests {
             ("1m30s", Some(90_000)),
             ("1h0m0.5s20ms", Some(3_600_520)),
             ("1m30", None),
-            ("1m 30s", None),
+            ("1m 30s", Some(90_000)),
             ("-1s", None),
             ("1", None),
             ("s", None),
@@ -184,7 +186,8 @@ mod tests {
             ("1.s", None),
             (".5s", None),
             ("1.0001s", None),
-            ("1 s", None),
+            ("1 S", Some(1_000)),
+            ("1 0s", None),
             ("1us", None),
             ("99999999999999999999s", None),
             ("18446744073709551615d", None),

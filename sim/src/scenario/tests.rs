@@ -197,7 +197,7 @@ fn syntax_error_messages() {
         ),
         (
             error("colour = 1"),
-            "x.toml:4: unknown field `colour`; allowed: schema, seed, may_miss, twins, commits_twice, forwards, members, duration, times_from, store, host, deployment, config, log, disk, network, clocks, clock, member, ending, step, herd, expect; see docs/reference/scenarios.md",
+            "x.toml:4: unknown field `colour`; allowed: schema, seed, may_miss, twins, commits_twice, forwards, retries, members, duration, times_from, store, host, deployment, config, log, disk, network, clocks, clock, member, ending, step, herd, expect; see docs/reference/scenarios.md",
         ),
         (error("members = 3"), "x.toml:4: this key or table is defined twice; keep one of them"),
         (
@@ -218,7 +218,7 @@ fn guessed_key_gets_a_remedy() {
     let herd = |keys: &str| format!("herd = [{{ leases = 2, ttl = '9s', {keys} }}]");
     let recipe = "{ recipe = { client = \"app-1\", op = \"lock\" } }";
     for (body, remedy) in [
-        ("step = [{ slow_disk = { member = 1 } }]", "the nearest is `slow-disk`;"),
+        ("step = [{ slowdisk = { member = 1 } }]", "the nearest is `slow-disk`;"),
         ("step = [{ explode = { member = 1 } }]", "common ones are grant, crash"),
         ("expect = [{ lock = 'x', holders = 1 }]", "`holder` or `holders_at_most`;"),
         ("steps = []", "the nearest is `step`;"),
@@ -385,10 +385,6 @@ fn invalid_expectations() {
         (
             "at = \"1s\"\nlease = 7",
             "x.toml:4: `lease` needs `present`, `items`, `remaining_at_least` or `remaining_at_most`",
-        ),
-        (
-            "lease = 7\npresent = true",
-            "x.toml:4: `lease` needs `at`, the time of the check, or else `from` and `to`",
         ),
         (
             "at = \"1s\"\nprimary = 1\nholder = 7",
@@ -650,5 +646,19 @@ fn drawn_fixtures_round_trip() {
             let drawn = Script::from_toml("x", text).unwrap().with_seed(seed).drawn();
             assert!(drawn.ranges.is_none() && drawn.round_trips(), "{}", drawn.to_toml());
         }
+    }
+}
+
+/// Saved seeds name their script by this hash, so no release or feature of a dependency may change it.
+#[test]
+fn fingerprint_ignores_the_order_of_keys() {
+    for text in [
+        "schema = 11\nmembers = 1\nstep = [{ grant = { lease = 7, ttl = '5s' } }]",
+        "step = [{ grant = { ttl = '5s', lease = 7 } }]\nseed = 3\nmembers = 1\nschema = 11",
+    ] {
+        assert_eq!(
+            Script::from_toml("x", text).unwrap().fingerprint(),
+            "3015c3fd83e7e8bf896bb5f867e101cd"
+        );
     }
 }

@@ -212,7 +212,9 @@ fn guess_arguments() -> Vec<String> {
     let profile = directory.file_name().and_then(|name| name.to_str()).filter(|it| *it != "debug");
     let profile = profile.map(|name| ["--profile".to_owned(), name.to_owned()]);
     let package = env::var("CARGO_PKG_NAME").ok().map(|name| ["-p".to_owned(), name]);
-    ["test".to_owned()].into_iter().chain(profile.into_iter().chain(package).flatten()).collect()
+    // The alias sets this variable, and `cargo test` would skip the simulations.
+    let command = if env::var_os("LESSOR_SIM_TEST").is_some() { "sim-test" } else { "test" };
+    [command.to_owned()].into_iter().chain(profile.into_iter().chain(package).flatten()).collect()
 }
 
 fn scenario_files(directory: &Path) -> std::io::Result<Vec<PathBuf>> {
@@ -220,7 +222,7 @@ fn scenario_files(directory: &Path) -> std::io::Result<Vec<PathBuf>> {
         Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
         entries => entries?.map(|entry| Ok(entry?.path())).collect::<std::io::Result<_>>()?,
     };
-    files.retain(|path| path.extension().is_some_and(|extension| extension == "toml"));
+    files.retain(|path| crate::scenario::has_scenario_name(path));
     files.sort();
     Ok(files)
 }

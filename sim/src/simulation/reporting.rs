@@ -210,6 +210,6 @@ fn start(scenario: &Script) -> Option<&Instruction> {
 
 fn save(directory: &Path, name: &str, text: &str) -> Result<PathBuf, String> {
     let path = directory.join(name);
-    let written = std::fs::create_dir_all(directory).and_then(|()| std::fs::write(&path, text));
-    written.map_err(|error| format!("cannot write {}: {error}", path.display())).map(|()| path)
+    let written = crate::model::file::add(&path, text.as_bytes());
+    written.map_err(|error| format!("cannot write {}: {error}", path.display()))
 }

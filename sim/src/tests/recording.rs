@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use crate::generate::for_cluster;
 use crate::host::Recording;
 use crate::host::{Host, HostError, Options, Seat, Tap, Testbed, replay_recording};
 use crate::judge::PropertyDef;
 use crate::record::events::Detail;
 use crate::record::report::{Report, Verdict};
 use crate::scenario::{FaultKind, PartName, Script, ScriptStep};
-use crate::tests::generate;
 use lessor::driver::{Driver, Observer};
 use lessor::recording::{Begin, Reader, Record, Start, Writer};
 use lessor::{Config, Instant, LeaseId, Member, MemberId, MemberInput, Output, Request, Ttl};
@@ -132,7 +132,7 @@ fn recordings_replay_identically() {
     let mut outputs = 0;
     let mut whole = 0;
     for seed in 0..SEEDS {
-        let scenario = generate(seed);
+        let scenario = for_cluster(seed);
         let sound = is_sound(&scenario);
         for files in record(&scenario, 97) {
             for from in [0, files.len() / 2, files.len() - 1] {
@@ -287,10 +287,29 @@ fn invalid_and_truncated_recordings() {
     assert!(empty.contains("nothing was written yet"), "{empty}");
     let mut files = sample_recording();
     let (name, last) = files.last_mut().unwrap();
-    let cut = format!("{name} is truncated or corrupt: skipping its last 3 bytes");
+    let cut = format!("{name} was cut short by a crash: skipping its last 3 bytes");
     last.extend([9, 0, 0]);
     let (report, summary) = replay(&files);
     assert_eq!((report.verdict(), &summary[1..]), (Verdict::Clean, &[cut][..]));
+}
+
+#[test]
+fn flipped_bit_is_refused_and_torn_tail_is_not() {
+    let files = sample_recording();
+    let new = |files| Recording::new("recording".to_owned(), files);
+    for (number, (_, bytes)) in files.iter().enumerate() {
+        for at in (Writer::HEADER.len()..bytes.len()).step_by(3) {
+            let mut flipped = files.clone();
+            flipped[number].1[at] ^= 1 << (at % 8);
+            assert!(new(flipped).unwrap_err().contains("is corrupt"), "file {number}, byte {at}");
+        }
+        for zeros in [0, 512] {
+            let mut torn = files.clone();
+            torn[number].1.truncate(bytes.len() - 20);
+            torn[number].1.resize(bytes.len() - 20 + zeros, 0);
+            assert_eq!(replay(&torn).0.verdict(), Verdict::Clean, "file {number}");
+        }
+    }
 }
 
 const STORY: &str = r#"

@@ -25,9 +25,8 @@ fn deciding_moment_is_deterministic() {
     let look = || measure(&testbed, &scenario, &first, None, &interrupted, || {}).moments;
     let moments = look();
     let (before, after) = steepest(&moments).expect("a deciding moment");
-    let restart = Duration::from_secs(4);
-    assert!(before.at < restart && after.at == restart, "{before:?} {after:?}");
-    // Continuations that fork earlier may also restart the member, under other seeds.
+    let kill = Duration::from_secs(3);
+    assert!(before.at < kill && after.at == kill, "{before:?} {after:?}");
     assert!(before.share() < 50 && after.share() == 100, "{before:?} {after:?}");
     assert_eq!(moments, look());
 }

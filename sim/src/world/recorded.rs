@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use lessor::backend::Stored;
-use lessor::recording::{Begin, Checksum, FormatError, Reader, Record, Start, VERSION};
+use lessor::recording::{Begin, Checksum, FormatError, Reader, Record, Start, VERSION, Writer};
 use lessor::{
     Checkpoint, Command, Entry, Instant, Item, LeaseId, LeaseRecord, LogIndex, Member, MemberId,
     MemberInput, Output, Proposal, Request, RequestError, Response, Role, Snapshot, Term, Ticket,
@@ -56,6 +56,8 @@ pub(crate) struct Recorded {
     /// How many inputs were replayed, and how many outputs were reproduced.
     inputs: u64,
     outputs: u64,
+    /// Whether a crash has lost the records before the next one.
+    is_torn: bool,
     /// Warnings for the summary.
     notes: Vec<String>,
 }
@@ -65,19 +67,23 @@ impl Recording {
     ///
     /// # Errors
     ///
-    /// A message for the user, if a file is not part of a recording, or none has a record.
-    pub fn new(name: String, mut files: Vec<(String, Vec<u8>)>) -> Result<Self, String> {
+    /// A message for the user, if a file is corrupt or not part of a recording, or none has a record.
+    pub fn new(name: String, files: Vec<(String, Vec<u8>)>) -> Result<Self, String> {
+        let mut has_records = false;
         for (file, bytes) in &files {
             let wrong = |error: FormatError| {
                 format!("{file} is no recording of this version, {error}; name another one")
             };
-            Reader::new(bytes).map_err(wrong)?;
+            let mut reader = Reader::new(bytes).map_err(wrong)?;
+            has_records |= reader.by_ref().count() > 0;
+            if reader.is_corrupt() {
+                let at = bytes.len() - reader.unread();
+                return Err(format!(
+                    "{file} is corrupt from byte {at} on; copy it again, or remove it and the later files to replay the rest"
+                ));
+            }
         }
-        // Skip files that were truncated before their first record.
-        files.retain(|(_, bytes)| {
-            Reader::new(bytes).is_ok_and(|mut reader| reader.next().is_some())
-        });
-        if files.is_empty() {
+        if !has_records {
             return Err(format!("{name} has no recording in it, nothing was written yet"));
         }
         Ok(Self { name, files })
@@ -85,8 +91,8 @@ impl Recording {
 
     /// The settings of the engine, when the recording began.
     fn first(&self) -> Option<Start> {
-        let (_, bytes) = self.files.first()?;
-        let Record::Start(start) = Reader::new(bytes).ok()?.next()? else { return None };
+        let first = self.files.iter().find_map(|(_, bytes)| Reader::new(bytes).ok()?.next());
+        let Record::Start(start) = first? else { return None };
         Some(start)
     }
 }
@@ -129,6 +135,7 @@ impl Recorded {
             asked: 0,
             inputs: 0,
             outputs: 0,
+            is_torn: false,
             notes: Vec::new(),
         })
     }
@@ -151,14 +158,16 @@ impl Recorded {
             let Ok(mut reader) = Reader::new(bytes) else { continue };
             for record in reader.by_ref() {
                 self.record(record);
+                self.is_torn = false;
                 if !self.observers.oracle().findings().is_empty() {
                     return self.observers.recorder_mut().finish(self.now);
                 }
             }
+            self.is_torn |= bytes.len() == Writer::HEADER.len() || reader.unread() > 0;
             if reader.unread() > 0 {
                 let bytes = reader.unread();
                 self.notes.push(format!(
-                    "{file} is truncated or corrupt: skipping its last {bytes} bytes"
+                    "{file} was cut short by a crash: skipping its last {bytes} bytes"
                 ));
             }
         }
@@ -209,6 +218,7 @@ impl Recorded {
 
     fn start(&mut self, start: Start) {
         match (start.begin, &self.member) {
+            (Begin::NextFile, _) if self.is_torn => self.joined(start, "a part is missing"),
             (Begin::NextFile, Some(member)) => {
                 let now = Summary::at(member);
                 let then = Summary::at(&start.member);

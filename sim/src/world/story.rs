@@ -9,7 +9,7 @@ use super::parts::agenda::{Due, Slot};
 use crate::record::fulfilment::Times;
 use crate::scenario::trigger::RoleFilter;
 use crate::scenario::variables::Selector;
-use crate::scenario::{LOOKUP_TIME, Script, Start};
+use crate::scenario::{Herd, LOOKUP_TIME, Script, Start};
 
 /// How often the world looks whether what it waits for has happened.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -48,7 +48,7 @@ impl Story {
         }
         let expected_end = scenario.steps_end().max(origin);
         let settling = scenario.duration.saturating_sub(expected_end);
-        let has_clients = scenario.herds.iter().any(|it| it.renews()) || scenario.has_recipes();
+        let has_clients = scenario.herds.iter().any(Herd::renews) || scenario.has_recipes();
         let may_wait = has_clients && scenario.longest_wait() == Duration::MAX;
         Some(Self {
             next: 0,

@@ -284,7 +284,7 @@ fn failed_expectation_shows_context() {
 // Ctrl-C
 
 /// Long enough to be interrupted: thousands of lessees for ten days.
-const LONG: &str = "schema = 1\nstore = \"journal\"\nduration = \"10d\"\n[[herd]]\nname = \"s\"\n\
+const LONG: &str = "schema = 1\nstore = \"journal\"\nduration = \"1h\"\n[[herd]]\nname = \"s\"\n\
     leases = 20000\nfirst_lease = 1\nttl = \"5s\"\nstart = \"1s\"\nrenew_every = \"1s\"\n";
 
 #[test]

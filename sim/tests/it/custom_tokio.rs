@@ -58,7 +58,7 @@ fn count(seat: &Seat, name: &str, syncs: bool) -> std::io::Result<u8> {
 /// The member's first restart happens while its clock stands still.
 #[test]
 fn host_has_tasks_sockets_and_files() {
-    let text = "schema = 2\nmembers = 3\nduration = '20s'\nhost = 'own'\n\
+    let text = "schema = 2\nmembers = 3\nduration = '20s'\nhost = 'own'\nmay_miss = true\n\
         [[step]]\nat = '3s'\nkill = { member = 1 }\n\
         [[step]]\nat = '3500ms'\ndrift = { member = 1, ppm = -1000000, for = '1s' }\n\
         [[step]]\nat = '4s'\nrestart = { member = 1 }\n\

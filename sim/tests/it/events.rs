@@ -26,7 +26,8 @@ fn events(scenario: &Script) -> Vec<Value> {
 /// Validates an event log.
 fn validate(lines: &[Value]) -> Option<String> {
     let [header, events @ ..] = lines else { return Some("there is no header".to_owned()) };
-    if header["schema"] != "lessor-sim/events@1" || header["n"] != 0 {
+    if !(1..=3).any(|it| header["schema"] == format!("lessor-sim/events@{it}")) || header["n"] != 0
+    {
         return Some(format!("the header is {header}"));
     }
     let mut kinds = BTreeMap::new();
@@ -147,7 +148,8 @@ fn events_are_causally_ordered() {
     let mut mistakes = Vec::new();
     for seed in test_support::seeds::or(0..40) {
         let scenario = Testbed::new().scenario(seed);
-        if has_large_herd(&scenario) {
+        // Bytes that stay unread in a TCP connection have no event that ends them.
+        if has_large_herd(&scenario) || scenario.to_toml().contains("name = \"raft\"") {
             continue;
         }
         read += 1;

@@ -113,7 +113,7 @@ fn breakpoint_must_exist() {
     }
 }
 
-/// The test build has symbols, but no variables; `.ci/debug-build` checks those.
+/// The test build has symbols, but no variables; `.ci/builds` checks those.
 #[test]
 #[cfg(target_os = "linux")]
 fn gdb_stops_before_an_input() {

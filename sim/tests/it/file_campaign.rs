@@ -1,6 +1,7 @@
 //! `fuzz FILE`: a campaign over the seeds of scenario files.
 
 use std::fs;
+use std::path::Path;
 use std::process::Command;
 
 use serde_json::Value;
@@ -18,15 +19,29 @@ impl Directory {
     pub(crate) fn with(files: &[(&str, &str)]) -> Self {
         let directory = tempfile::tempdir().unwrap();
         for (name, text) in files {
-            fs::write(directory.path().join(name), text).unwrap();
+            let path = directory.path().join(name);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, text).unwrap();
         }
         Self(directory)
     }
 
     /// Runs a command, checks its exit code, and returns its standard error and output.
     pub(crate) fn sim(&self, arguments: &str, code: i32) -> String {
+        self.sim_in(".", arguments, code)
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        self.0.path()
+    }
+
+    pub(crate) fn sim_in(&self, directory: &str, arguments: &str, code: i32) -> String {
         let mut command = Command::new(env!("CARGO_BIN_EXE_lessor-sim"));
-        let output = command.current_dir(&self.0).args(arguments.split(' ')).output().unwrap();
+        let output = command
+            .current_dir(self.path().join(directory))
+            .args(arguments.split(' '))
+            .output()
+            .unwrap();
         let text = String::from_utf8([output.stderr, output.stdout].concat()).unwrap();
         assert_eq!(output.status.code(), Some(code), "{arguments}: {text}");
         text
@@ -180,19 +195,14 @@ fn log_flag_moves_or_skips_files() {
     assert!(bound.sim("fuzz a.toml --log raft", 4).contains("its [log] is `required`"));
     bound.sim("fuzz a.toml --seeds 1 --log modelled", 0);
 
-    assert!(
-        here.sim("run a.toml --log raft --json with.json", 0).contains("fuzz a.toml --log raft\n")
-    );
-    assert!(!here.sim("run a.toml --log modelled --json own.json", 0).contains("note:"));
+    here.sim("run a.toml --log raft --json moved.json", 0);
+    here.sim("run a.toml --log modelled --json own.json", 0);
     let hash = |name| here.json(name)["scenarios"][0]["hash"].as_str().unwrap().to_owned();
-    assert_eq!(hash("with.json"), hash("own.json"));
-    let note = "ran on the file's own log";
-    assert!(here.sim("replay a.toml --log raft", 0).contains(note));
-    assert!(!here.sim("replay a.toml --log modelled", 0).contains(note));
+    assert_ne!(hash("moved.json"), hash("own.json"));
 }
 
 #[test]
-fn run_warns_of_an_unused_slow_disk() {
+fn unused_slow_disk_is_vacuous() {
     let file = |grant_at| {
         format!(
             "schema = 6\nduration = '9s'\nstep = [{{ at = '{grant_at}', grant = {{ ttl = '1h' }} }},\n\
@@ -200,8 +210,8 @@ fn run_warns_of_an_unused_slow_disk() {
         )
     };
     let here = Directory::with(&[("idle.toml", &file("1s")), ("busy.toml", &file("5s"))]);
-    assert!(here.sim("run idle.toml", 0).contains("warning: idle.toml:4: slow-disk"));
-    assert!(!here.sim("run busy.toml", 0).contains("warning"));
+    assert!(here.sim("run idle.toml", 6).contains("nothing wrote to the disk"));
+    here.sim("run busy.toml", 0);
 }
 
 #[test]
@@ -219,12 +229,12 @@ fn moved_file_is_told_what_it_assumes() {
 #[test]
 fn shrunk_file_and_page_show_the_miss() {
     let text = "schema = 10\nlog.name = 'local'\nstep = [{ grant = { lease = 7, ttl = '2s' } }]\n\
-                expect = [{ lease = 7, present = true }]";
+                expect = [{ within = '5s', lease = 7, present = true }]";
     let here = Directory::with(&[("a.toml", text)]);
     let printed = here.sim("fuzz a.toml --seeds 2 --html a.html", 1);
     let evidence = printed.lines().find(|line| line.contains("expired: 7")).unwrap();
     assert!(here.read("a.html").contains(evidence), "{evidence}");
-    assert!(printed.contains(" --output target/short.toml\n") && !printed.contains("a range"));
+    assert!(printed.contains(" --output target/sim/short.toml\n") && !printed.contains("a range"));
 
     here.sim("shrink a.toml --seed 1 --output short.toml --time 1h", 1);
     let short = here.read("short.toml");

@@ -67,7 +67,7 @@ fn role_picks_its_member() {
 #[test]
 fn followers_of_one_step_differ() {
     let body = "step = [{ at = '1s', block = { from = 'follower', to = 'follower' }, as = ['a', 'b'] },\n\
-        { at = '2s', kill = { member = 'a' } }, { at = '2s', kill = { member = 'b' } }]";
+        { at = '2s', kill = { member = 'a' } }, { at = '2s', kill = { member = 'b' } }]\nmay_miss = true";
     for seed in 0..8 {
         assert_eq!(clean(&text("modelled", body), seed).faults["kill"].effective, 2);
     }
@@ -168,7 +168,9 @@ fn seed_draws_ranges() {
     ] {
         let text = text(
             "modelled",
-            &format!("step = [{{ at = '1s..3s', {fault} = {{ member = 2, for = '4s..5s' }} }}]"),
+            &format!(
+                "step = [{{ at = '1s..3s', {fault} = {{ member = 2, for = '4s..5s' }} }}]\nmay_miss = true"
+            ),
         );
         let reports = Vec::from_iter((0..6).map(|seed| clean(&text, seed)));
         for (from, to, range) in
@@ -297,27 +299,6 @@ fn mistakes_are_refused() {
         assert!(error.starts_with(&format!("x:6: {message}")), "{body}: {error}");
     }
     let error = |text: &str| Script::from_toml("x", text).unwrap_err().to_string();
-    assert!(error("duration = '1s'").ends_with("schema = 10"));
+    assert!(error("duration = '1s'").ends_with("schema = 11"));
     assert!(error(&text("raft", "").replace("'1s'", "'99ms'")).ends_with("must be 100ms to 60s"));
-}
-
-#[test]
-fn released_type_refuses_what_it_would_lose() {
-    let parse =
-        |body: &str| Script::from_toml("x", &format!("schema = 6\nduration = '1m30s'\n{body}"));
-    parse("step = [{ at = '1s', kill = { member = 1 } }]").unwrap();
-    for body in [
-        "times_from = 'first-primary'",
-        "ending = { at = '1s', core = ['leader'] }",
-        "step = [{ at = '1s', kill = { member = 'leader' } }]",
-        "step = [{ at = '1s', kill = { member = 1, for = '1s' } }]",
-        "step = [{ at = '1s..2s', kill = { member = 1 } }]",
-        "expect = [{ at = '1s', primary = 'any' }]",
-        "expect = [{ at = '1s', lapsed = 0 }]",
-        "expect = [{ from = '1s', to = '2s', leases = 0 }]",
-        "herd = [{ leases = 1, ttl = '2s..3s' }]",
-        "herd = [{ leases = 1, ttl = '2s', client = 'etcd' }]",
-    ] {
-        assert!(parse(body).unwrap_err().to_string().contains("Script::from_file"), "{body}");
-    }
 }

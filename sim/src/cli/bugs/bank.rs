@@ -148,7 +148,8 @@ impl Bank {
         let mut text =
             serde_json::to_string_pretty(&baseline).map_err(|error| error.to_string())?;
         text.push('\n');
-        std::fs::write(&path, text).map_err(|error| format!("{}{BASELINE}: {error}", self.prefix))
+        crate::model::file::replace(&path, text.as_bytes())
+            .map_err(|error| format!("{}{BASELINE}: {error}", self.prefix))
     }
 }
 

@@ -10,6 +10,7 @@ use crate::campaign::seeds::{Outcome, Tally, scenario_of};
 use crate::cli::Tool;
 use crate::cli::output::{Heading, count, next_steps, print_error, to_paste};
 use crate::host::Job;
+use crate::model::file;
 use crate::model::shell::quote_path;
 use crate::record::evidence::Evidence;
 use crate::record::picture::timeline;
@@ -91,10 +92,7 @@ impl<'a> Failures<'a> {
 
     /// The directory in which a failure is saved.
     pub(super) fn directory(&self, outcome: &Outcome) -> PathBuf {
-        let of_file = self.file.map(|file| format!("{}-on-{}", file.name, file.log_name));
-        let mut directory = PathBuf::from(FAILURES);
-        directory.extend(of_file);
-        directory.join(&outcome.fingerprint).join(format!("seed-{}", outcome.seed))
+        self.path(outcome).parent().expect("it names a file").to_owned()
     }
 
     /// The argument that replays an outcome: its seed if that generates the scenario, or else its saved file.
@@ -167,7 +165,10 @@ impl<'a> Failures<'a> {
     fn path(&self, outcome: &Outcome) -> PathBuf {
         let name =
             self.file.map(|file| format!("{}-{}-{}.toml", file.name, file.log_name, outcome.seed));
-        self.directory(outcome).join(name.as_deref().unwrap_or(SCENARIO))
+        let mut directory = PathBuf::from(FAILURES);
+        directory.extend(self.file.map(|file| format!("{}-on-{}", file.name, file.log_name)));
+        directory.extend([&outcome.fingerprint, &format!("seed-{}", outcome.seed)]);
+        place(&directory, name.as_deref().unwrap_or(SCENARIO), &self.scenario(outcome.seed))
     }
 
     fn scenario(&self, seed: u64) -> Script {
@@ -189,14 +190,22 @@ fn verdict_of(outcome: &Outcome) -> Verdict {
     Verdict::of_word(&outcome.verdict).unwrap_or(Verdict::Testbed)
 }
 
+/// The path of a failed run's scenario. The directory gets a number if it has another scenario of that name.
+pub(crate) fn place(directory: &Path, name: &str, scenario: &Script) -> PathBuf {
+    let path = |suffix: &str| Path::new(&format!("{}{suffix}", directory.display())).join(name);
+    file::first_free(path, scenario.to_toml().as_bytes())
+}
+
 /// Writes a failed run's scenario to `path`, and beside it the trace of `report` and the timeline of `explained`.
 /// Returns whether that succeeded.
 pub(crate) fn keep(path: &Path, scenario: &Script, report: &Report, explained: &Report) -> bool {
     let directory = path.parent().expect("it names a file");
-    let written = std::fs::create_dir_all(directory)
-        .and_then(|()| std::fs::write(path, scenario.to_toml()))
-        .and_then(|()| std::fs::write(directory.join("trace.txt"), report.trace.to_string()))
-        .and_then(|()| std::fs::write(directory.join(TIMELINE), timeline(explained, &[])));
+    let files = [
+        (path.to_owned(), scenario.to_toml()),
+        (directory.join("trace.txt"), report.trace.to_string()),
+        (directory.join(TIMELINE), timeline(explained, &[])),
+    ];
+    let written = files.iter().try_for_each(|(path, text)| file::replace(path, text.as_bytes()));
     if let Err(error) = &written {
         print_error(&format!("{}: cannot save the failure: {error}", directory.display()));
     }

@@ -13,8 +13,9 @@ use crate::campaign::seeds::{Outcome, Tally};
 use crate::cli::Tool;
 use crate::cli::input::{find, load};
 use crate::cli::interrupt::Interrupt;
-use crate::cli::output::{INTERRUPTED, NOTHING_RAN, Target, count, print, print_error};
+use crate::cli::output::{INTERRUPTED, NOTHING_RAN, count, print, print_error};
 use crate::cli::progress::Progress;
+use crate::cli::target::Target;
 use crate::record::report::Report;
 use crate::scenario::{PartName, Script};
 

@@ -264,7 +264,7 @@ mod tests {
     fn page_lists_failures_offline() {
         let page_of = |tool: &Tool, path: &str| {
             let sections = failures(&Failures::new(tool, None), &tally(), Path::new(path));
-            render(tool, Verdict::Safety, &tally(), &(sections + &statistics(tool, &tally())))
+            render(tool, Verdict::Safety, &tally(), &[3], &(sections + &statistics(tool, &tally())))
         };
         let tool = Tool::of(crate::host::Testbed::new().called("cargo sim"));
         let page = page_of(&tool, "reports/today/page.html");

@@ -40,7 +40,7 @@ pub use self::state::RunStatus;
 pub(crate) use self::state::{Condition, When};
 pub use self::storage::Storage;
 pub(super) use self::supervisor::Supervisor;
-pub(super) use self::system::{control_threads, forbid_exit, reserve_descriptors};
+pub(super) use self::system::{control_threads, enter_run, reserve_descriptors};
 
 /// The prefix of the line in which a process of the test program reports the turn and the code of a client's `exit`.
 pub(crate) const EXIT_MARKER: &str = "lessor-sim: exit in turn ";

@@ -96,7 +96,7 @@ impl<I: FactCheck> History<I> {
         }
         let mut checks = Judgements::default();
         let verdict = self.invariant.observe(&scene, &fact, &mut checks);
-        match verdict.map_err(Broken::of) {
+        match verdict.map_err(|it| Broken::of(&it)) {
             Err(broken) if !is_disabled(broken.property.id) => Err(broken),
             Err(_) | Ok(()) if checks.by_id().any(|(_, count)| count > 0) => Ok(Checked::Holds),
             Err(_) | Ok(()) => Ok(Checked::Skipped),
@@ -233,7 +233,7 @@ pub(crate) struct Broken {
 }
 
 impl Broken {
-    fn of(finding: Finding) -> Self {
+    fn of(finding: &Finding) -> Self {
         let property = PropertyDef::of_id(&finding.id).expect("it is in the catalogue");
         Self { property, what: finding.message_with_rule(), lease: finding.lease }
     }

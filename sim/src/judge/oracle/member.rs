@@ -7,7 +7,7 @@ use lessor::{
     Instant, Item, LeaseId, LogIndex, Member, MemberId, MemberInput, Output, Request, Role, StateAt,
 };
 
-use super::lockstep::{SPECIFIED_LEASES, specification_for};
+use super::lockstep::{SPECIFIED_ITEMS, SPECIFIED_LEASES, specification_for};
 use super::member_model::{Inspected, MemberModel};
 use super::recording::MemberRecording;
 use super::{Oracle, entry_after, lease_of};
@@ -275,17 +275,21 @@ impl Oracle {
         member: &Member,
     ) {
         let clock = clock.max(shows.min(self.model(id).latest));
-        if member.lessor().len() > SPECIFIED_LEASES {
+        let items = self.model(id).state.holders.len() + self.model(id).chunked_items;
+        if member.lessor().len() > SPECIFIED_LEASES || items > SPECIFIED_ITEMS {
             self.model(id).specification = None;
         }
         self.check_specification(now, id, clock, |specification| specification.handled(member));
         let trusts_engine = self.trusts_engine;
+        let chunk = self.config.of(id).chunk_size.get() as usize;
         let model = self.model(id);
         model.unchecked += CHECKED_LEASES;
+        model.chunked_items = if member.is_applying() { model.chunked_items + chunk } else { 0 };
         if !trusts_engine && model.unchecked >= member.lessor().len() + model.item_cost {
             let keys = model.state.holders.keys().map(|item| item.key().len());
             model.unchecked = 0;
-            model.item_cost = keys.sum::<usize>() / BYTES_PER_LEASE;
+            model.item_cost =
+                (keys.sum::<usize>() + ITEM_BYTES * model.chunked_items) / BYTES_PER_LEASE;
             member.check();
         }
         if let Some(recording) = &mut self.model(id).recording {
@@ -568,5 +572,7 @@ const RECENT_RESPONSES: usize = 256;
 const CHECKED_LEASES: usize = 8;
 /// Checking this many bytes of keys costs as much as checking a lease.
 const BYTES_PER_LEASE: usize = 64;
+/// The assumed length of a key that the model does not have yet.
+const ITEM_BYTES: usize = 16;
 /// Up to this many leases, custom checkers see all of them after each input.
 const INSPECTED_LEASES: usize = 16;

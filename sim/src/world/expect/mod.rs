@@ -199,13 +199,14 @@ impl World {
         if let Some(actual) = failure {
             return self.miss(number, self.now(), actual, found);
         }
-        if let Some(why) = self.why_unasked(number) {
-            return self.skip(number, &why);
-        }
         let expect = &self.expectations[number].expect;
         self.observers.fulfilment_mut().met.insert(expect.id());
         let lease = expect.condition.lease();
         self.emit(None, Kind::Expected { found: &found, met: true, line: expect.line, lease });
+        // The trace must not depend on this, because a saved file lacks some of the reasons.
+        if let Some(why) = self.why_unasked(number) {
+            self.skip(number, &why);
+        }
     }
 
     fn miss(&mut self, number: usize, at: Duration, actual: Actual, found: String) {

@@ -98,6 +98,13 @@ impl World {
         let item = unseen.iter().find(|item| !is_attached(item));
         let subject =
             lease.map(|id| format!("lease {id}")).or(item.map(|item| format!("the item {item}")))?;
+        if let Some((step, answer)) = lease.and_then(|id| self.steps.answer_to_grant(id)) {
+            return Some(format!(
+                "{subject} never existed: the grant in {} was answered {}; send it later, or state that `answer`",
+                self.steps.location(step),
+                answer.word()
+            ));
+        }
         Some(format!("{subject} never existed; check its name, and the step that creates it"))
     }
 }

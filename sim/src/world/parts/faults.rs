@@ -25,7 +25,9 @@ pub(crate) struct RunningInjector {
     step: usize,
     member: MemberId,
     until: Duration,
+    /// The actions since `counted_from`.
     actions: usize,
+    counted_from: Duration,
     injector: Box<dyn Injector>,
 }
 
@@ -93,7 +95,14 @@ impl Faults {
         member: MemberId,
         until: Duration,
     ) {
-        self.injectors.push(RunningInjector { step, member, until, actions: 0, injector });
+        self.injectors.push(RunningInjector {
+            step,
+            member,
+            until,
+            actions: 0,
+            counted_from: Duration::ZERO,
+            injector,
+        });
     }
 
     pub(crate) fn has_injectors(&self) -> bool {
@@ -129,10 +138,14 @@ impl RunningInjector {
         let mut context =
             Context { now, member, members, has_tap, actions, effect: None, wake_after: None };
         let result = call(&mut *self.injector, &mut context);
+        if now >= self.counted_from + Duration::from_millis(1) {
+            self.counted_from = now;
+            self.actions = 0;
+        }
         self.actions += context.actions.len();
         (result, context)
     }
 }
 
-/// The most actions of one injector. Without a limit, one that reacts to its own actions would stop virtual time.
+/// The most actions of one injector in a millisecond. Without a limit, one that reacts to its own actions would stop virtual time.
 const MAX_ACTIONS: usize = 10_000;

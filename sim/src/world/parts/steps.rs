@@ -263,6 +263,13 @@ impl Steps {
         Some((self.all[step].answer_id()?, expected?, last))
     }
 
+    /// The last step that has tried to grant this lease, and its answer.
+    pub(crate) fn answer_to_grant(&self, lease: LeaseId) -> Option<(usize, AnswerKind)> {
+        let grants =
+            |step| matches!(self.request(step), Request::Grant { id, .. } if id == Some(lease));
+        self.answers.iter().rfind(|(step, _)| grants(**step)).map(|(step, answer)| (*step, *answer))
+    }
+
     /// Whether a step states the answer to a request for this lease or item, and so may mean it to fail.
     pub(crate) fn states_answer(&self, is_meant: impl Fn(&Request) -> bool) -> bool {
         self.all.iter().any(|step| {

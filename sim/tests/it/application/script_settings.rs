@@ -208,7 +208,7 @@ fn saved_seed_of_another_question_is_skipped() {
     test(&narrow, 0..1).unwrap();
     test(&format!("# The same question.\n{}", wide.replace(" = ", "=")), 0..0).unwrap_err();
     // Release 0.1.9 did not record the question.
-    let unmarked = saved(&failure).replace("# Question: ", "# ");
+    let unmarked = saved(&failure).replace("# Script: ", "# ");
     std::fs::write(failure.scenario().unwrap(), unmarked).unwrap();
     test(&narrow, 0..1).unwrap_err();
 }

@@ -71,7 +71,7 @@ fn absent_lease_names_its_refused_grant() {
         ),
     );
     assert!(!fuzz(&text, 1, 0).contains("never existed"));
-    let printed = fuzz(&edited(&text, "first-primary", "start"), 1, 0);
+    let printed = fuzz(&edited(&text, "first-primary", "start"), 1, 6);
     assert!(
         printed.contains("lease 7 never existed: the grant in line 6 was answered not-primary"),
         "{printed}"

@@ -82,7 +82,7 @@ fn only_a_writer_lapses_on_slow_disks() {
     for log in LOGS {
         assert_missed(&on(log, &text), "could not renew in time");
         clean(&on(log, &edited(&text, "'8s'", "'80ms'")), 0);
-        clean(&on(log, &edited(&text, "true", "false")), 0);
+        clean(&on(log, &format!("may_miss = true\n{}", edited(&text, "true", "false"))), 0);
     }
 }
 
@@ -131,13 +131,11 @@ fn client_with_one_endpoint_waits_for_its_member() {
 }
 
 #[test]
-fn machine_without_power_is_silent_to_loops_in_schema_9() {
-    let old = schema_8(
+fn machine_without_power_is_silent_to_loops() {
+    let text = schema_8(
         "herd = [{ leases = 6, ttl = '6s', renew_every = '2s', timeout = '5s' }]\n\
         step = [{ at = '5s', crash = { member = 'follower' } }]\nexpect = [{ at = '20s', lapsed = 0 }]",
     );
-    clean(&old, 0);
-    let text = edited(&old, "schema = 8", "schema = 9");
     assert_missed(&text, "2 clients could not renew");
     line(&replay(&text, 0), "unacknowledged");
     clean(&edited(&text, "crash", "kill"), 0);
@@ -170,7 +168,6 @@ fn conflicting_settings_are_refused() {
         ("client = 'etcd', keep_alive = true", "remove `keep_alive`"),
         ("client = 'etcd', renew_every = '1s'", "remove `renew_every`"),
         ("pings = true", "`pings` needs"),
-        ("client = 'etcd', endpoints = 1", "needs schema = 9"),
         ("writes = true", "`writes` needs"),
         ("writes = true, renew_every = '1s', items = 0", "`writes` needs"),
     ] {

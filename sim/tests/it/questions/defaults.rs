@@ -32,7 +32,7 @@ fn summary_says_what_was_assumed() {
             "herd = [{ leases = 1, ttl = '3s..6s', client = 'etcd' }]",
             "within 1s..2s; end at 12s..19s\n",
         ),
-        ("step = [{ depose = {} }]", "log modelled; election timeout 1s; end at 28.333s..38.332s"),
+        ("step = [{ depose = {} }]", "log modelled; election timeout 1s; end at 25s..26s"),
         ("log.name = 'local'", "assumed: a cluster of 1; end at 25s\n"),
     ] {
         let printed = fuzz(&short(body), 1, 0);
@@ -98,12 +98,12 @@ fn time_that_could_precede_a_step_is_refused() {
         ("]\nending.at = '9s'", "x:3: `at` is a fixed time"),
         ("]\nherd = [{ leases = 1, ttl = '9s', until = '9s' }]", "x:3: `until` is a fixed time"),
         (", { at = '9s', heal = {} }]", "x:2: `at` is a fixed time"),
-        ("]\nduration = '9s'", "x:3: `duration` is 9s"),
+        ("]\nduration = '1500ms'", "x:3: `duration` is 1.5s"),
     ] {
         let text = short(&format!("step = [{KILL}{rest}"));
         let error = Script::from_toml("x", &text).unwrap_err().to_string();
         assert!(error.starts_with(message), "{error}");
-        Script::from_toml("x", &edited(&text, "{ kill", "{ at = '1s', kill")).unwrap();
+        Script::from_toml("x", &edited(&text, "{ kill", "{ at = '0s', kill")).unwrap();
     }
 }
 
@@ -212,12 +212,12 @@ fn miss_is_brief_and_shows_its_cause() {
     let after = |start| printed.split_once(start).unwrap().1.split_whitespace().next().unwrap();
     let saved = after("for example in ");
     for key in [
-        "schema = 10",
+        "schema = 11",
         "members = 3",
         "name = \"raft\"",
         "over = \"10s\"",
         "\nduration = ",
-        "\nat = ",
+        "\nwait = ",
     ] {
         assert!(here.read(saved).contains(key), "{key}");
     }

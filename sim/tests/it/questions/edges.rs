@@ -75,7 +75,7 @@ fn frozen_primary_does_not_count() {
 }
 
 #[test]
-fn unfinished_outage_is_a_caveat() {
+fn unfinished_outage_is_vacuous() {
     let outage = "{ at = '1s', pause = { member = 'all', for = '1m' } }";
     for (herd, step) in [
         (", renew_every = '1s'", ""),
@@ -86,24 +86,20 @@ fn unfinished_outage_is_a_caveat() {
         let text = schema_8(&format!(
             "herd = [{{ leases = 1, ttl = '30s'{herd} }}]\nstep = [{step} {outage}]\nexpect = [{{ at = '20s', lapsed = 0 }}]"
         ));
-        let has_caveat = |text: &str| sim("run", text, 0).contains("still failing to renew");
-        assert!(has_caveat(&text), "{text}");
-        assert!(!has_caveat(&edited(&text, "'1m'", "'12s'")), "{text}");
-        assert!(
-            !has_caveat(&edited(&text, "'30s'", "'90s'").replace("y = '1s'", "y = '30s'")),
-            "{text}"
-        );
-        assert!(fuzz(&edited(&text, "30s", "30s..40s"), 0).contains(", and met with a caveat in"));
+        assert!(sim("run", &text, 6).contains("still failing to renew"), "{text}");
+        sim("run", &edited(&text, "'1m'", "'12s'"), 0);
+        let untested = edited(&text, "'30s'", "'90s'").replace("y = '1s'", "y = '30s'");
+        assert!(sim("run", &untested, 6).contains("had not renewed since"), "{text}");
     }
 }
 
 #[test]
-fn lock_without_a_rival_is_a_caveat() {
+fn lock_without_a_rival_is_vacuous() {
     let text = contest("", "{ from = '3s', to = '19s', lock = 'x', holders_at_most = 1 }");
     assert!(!sim("run", &text, 0).contains("note:"));
-    assert!(sim("run", &edited(&text, "'1h'", "'0s'"), 0).contains("no more than 0 clients held"));
+    assert!(sim("run", &edited(&text, "'1h'", "'0s'"), 6).contains("no more than 0 clients held"));
     assert!(
-        fuzz(&edited(&text, "'6s', hold = '1h'", "'6s'"), 0)
+        fuzz(&edited(&text, "'6s', hold = '1h'", "'6s'"), 6)
             .contains("in 2, no more than 1 client held")
     );
 }
@@ -125,11 +121,11 @@ fn changed_settings_and_spared_clients_are_named() {
     let guards = "herd = [{ leases = 1, ttl = '5s', keep_alive = true }]\nstep = [{ at = '1s', lose-requests = { member = 1 } }]";
     for (body, note, from, to) in [
         ("herd = [{ leases = 1, ttl = '300ms' }]", "raised to 2s", "300ms", "2s"),
-        ("config.checkpoint_interval = '0s'", "raised to 1ms", "'0s'", "'off'"),
         (guards, "does not hit the renews of herd-1", "keep_alive = true", "renew_every = '1s'"),
     ] {
         let text = format!("schema = 7\nduration = '3s'\n{body}");
-        assert!(sim("run", &text, 0).contains(note), "{text}");
+        let code = if body == guards { 6 } else { 0 };
+        assert!(sim("run", &text, code).contains(note), "{text}");
         assert!(!sim("run", &edited(&text, from, to), 0).contains("note:"), "{text}");
     }
 }
@@ -142,7 +138,7 @@ fn checkpoints_can_be_off() {
     assert!(
         Script::from_toml("x", &schema_8(body)).unwrap_err().to_string().contains("write \"off\"")
     );
-    assert!(rewritten(&rewritten(&file(body))).contains("checkpoint_interval = \"0s\""));
+    assert!(rewritten(&rewritten(&file(body))).contains("checkpoint_interval = \"1ms\""));
     clean(&rewritten(&edited(&schema_8(body), "l = '0s'", "l = 'off'")), 0);
     assert_eq!(findings(&replay(&edited(&schema_8(body), "l = '0s'", "l = '1s'"), 0)).len(), 1);
 }

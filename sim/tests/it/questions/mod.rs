@@ -126,7 +126,7 @@ fn only_a_renewing_client_lapses() {
         ),
     ] {
         let body = format!(
-            "herd = [{{ leases = 2, {herd} }}]\nstep = [{steps} {outage}]\n\
+            "may_miss = true\nherd = [{{ leases = 2, {herd} }}]\nstep = [{steps} {outage}]\n\
              expect = [{{ at = '5s', lapsed = 0 }}, {{ at = '19s', lapsed = {lapsed} }}]"
         );
         clean(&file(&body), 0);

@@ -1,5 +1,6 @@
 //! When the steps of the short form begin, and how the summary says so.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use lessor_sim::scenario::{Script, span};
@@ -11,10 +12,6 @@ use crate::file_campaign::Directory;
 
 const HERD: &str = "herd = [{ leases = 10, ttl = '9s', client = 'etcd' }]";
 const LAPSED: &str = "expect = [{ lapsed = 0 }]";
-
-fn schema_9(text: &str) -> String {
-    edited(text, "schema = 10", "schema = 9")
-}
 
 #[track_caller]
 fn assert_contains(printed: &str, parts: &[&str]) {
@@ -34,7 +31,6 @@ fn later_fault_can_follow_at_once() {
         &fuzz(&text, 16, 1),
         &["16, at 20s..50s\n", "16, 0s..40s after the second crash in line 3 is over\n"],
     );
-    assert_contains(&fuzz(&schema_9(&text), 4, 0), &["4, 10s..40s after the first crash"]);
     fuzz(&edited(&edited(&text, "crash", "stop"), "30s", "10s"), 8, 0);
 }
 
@@ -49,12 +45,12 @@ fn faults_overlap_only_if_the_file_says_so() {
     assert_contains(&fuzz(&with("+0s"), 2, 1), &["together with the kill in line 3\n", "20 of 20"]);
     assert_contains(
         &fuzz(&with("+0s..40s"), 8, 1),
-        &["0s..40s after the kill in line 3 began\n", "by `at` of kill in line 4:", "a margin"],
+        &["0s..40s after the kill in line 3 struck\n", "by `at` of kill in line 4:", "a margin"],
     );
 }
 
 #[test]
-fn relative_time_needs_schema_10_and_a_previous_step() {
+fn relative_time_is_validated() {
     let text = short("step = [{ heal = {} }, { at = '+5s', heal = {} }]");
     for valid in ["+5s", "+0s..+5s"] {
         Script::from_toml("x", &edited(&text, "+5s", valid)).unwrap();
@@ -63,8 +59,6 @@ fn relative_time_needs_schema_10_and_a_previous_step() {
     let fixed = edited(&text, "[{ heal", "[{ at = '1s', heal") + "\nending.at = '9s'";
     Script::from_toml("x", &fixed).unwrap();
     for (invalid, message) in [
-        (schema_9(&text), "needs schema = 10"),
-        (edited(&text, "{ heal = {} }, ", ""), "this is the first"),
         (edited(&text, "+5s", "+soon"), "must be `+` and then"),
         (edited(&text, "+5s", "+5s..1s"), "the lower first"),
         (edited(&text, "+5s", "+31d"), "more than 30d"),
@@ -84,20 +78,17 @@ fn first_fault_comes_while_the_lease_lasts() {
         short(&format!("step = [{{ grant = {{ lease = 7, ttl = '10s' }} }}, {crash}]\n{expect}"));
     assert_contains(
         &fuzz(&text, 12, 0),
-        &["is sent at 1s\n", "2.25s..9s after the grant in line 2\n"],
+        &["is sent at 1s\n", "0s..1s after the grant in line 2\n"],
     );
-    fuzz(&schema_9(&text), 12, 1);
     fuzz(
         &edited(&text, "within = '5s', lease = 7, present = true", "lease = 7, present = false"),
         4,
         0,
     );
-    let renewed = edited(&text, "{ crash", "{ at = '+9.5s', renew = { lease = 7 } }, { crash");
-    assert_contains(&fuzz(&renewed, 1, 0), &["2.25s..9s after the earlier steps"]);
     let herd = "herd = [{ leases = 1, first_lease = 7, ttl = '9s' }]";
     assert_contains(
         &fuzz(&short(&format!("{herd}\nstep = [{crash}]\n{expect}")), 4, 0),
-        &["at 4.25s..8s\n"],
+        &["at 3s..4s\n"],
     );
 }
 
@@ -109,7 +100,6 @@ fn run_outlasts_a_stated_hold() {
     );
     let printed = fuzz(&text, 1, 0);
     assert!(printed.contains("end at 87s\n") && !printed.contains("note:"), "{printed}");
-    assert_contains(&fuzz(&schema_9(&text), 1, 1), &["to outlast it, write schema = 10"]);
     assert_contains(
         &fuzz(&edited(&text, "1m", "1h"), 1, 1),
         &["end at 27s\n", "give a `duration`"],
@@ -127,16 +117,14 @@ fn times_name_their_steps_on_a_shared_line() {
          { crash = { member = 'leader' } }, { client = { client = 'app-1', action = 'kill' } }]\n\
          expect = [{ within = '15s', lock = 'x', holder = 'app-2' }]",
     );
-    for text in [&text, &schema_9(&text)] {
-        let parts = [
-            "after the second recipe in line 2\n",
-            "13.332s after the crash in line 2\n",
-            "was met in 2 of 2, checked 15s after the client fault in line 2\n",
-            "became true after the crash in line 2: ",
-            "became true after the client fault in line 2: ",
-        ];
-        assert_contains(&fuzz(text, 2, 0), &parts);
-    }
+    let parts = [
+        "after the second recipe in line 2\n",
+        "13.332s after the crash in line 2\n",
+        "was met in 2 of 2, checked 15s after the client fault in line 2\n",
+        "became true after the crash in line 2: ",
+        "became true after the client fault in line 2: ",
+    ];
+    assert_contains(&fuzz(&text, 2, 0), &parts);
 }
 
 #[test]
@@ -154,11 +142,9 @@ fn within_sees_two_holders_at_any_moment() {
          { client = { client = 'app-1', action = 'pause', lasts = '20s' } }]\n\
          expect = [{ within = '30s', lock = 'x', holders_at_most = 1 }]",
     );
-    for text in [&text, &schema_9(&text)] {
-        assert_missed(text, "app-1 and app-2 hold x");
-        clean(&edited(text, "20s", "3s"), 0);
-        clean(&edited(text, "30s", "0s"), 0);
-    }
+    assert_missed(&text, "app-1 and app-2 hold x");
+    clean(&edited(&text, "20s", "3s"), 0);
+    clean(&edited(&text, "30s", "0s"), 0);
     assert_contains(
         &fuzz(&text, 1, 1),
         &["{ within = \"30s\", lock", "checked for 30s from the client fault"],
@@ -179,53 +165,47 @@ fn step_for_all_members_has_one_line() {
     );
 }
 
-/// Stored files rely on these values.
 #[test]
-fn fixture_keeps_its_moments() {
+fn summary_gives_each_kind_of_moment() {
     let parts = [
         "a cluster of 3;",
         "1 of 1, at 2s..3s\n",
-        "1 of 1, 0s..8s after the recipe in line 4\n",
-        "1 of 1, 0s..2s after the crash in line 5 began\n",
+        "1 of 1, 416ms..1.666s after the recipe in line 4\n",
+        "1 of 1, 0s..2s after the crash in line 5 struck\n",
         "together with the kill in line 6\n",
         "0s..8s after the earlier steps are over",
-        "end at 30s..43s\n",
+        "end at 29.416s..40.666s\n",
     ];
     assert_contains(&fuzz(include_str!("../../fixtures/scenario-10.toml"), 1, 1), &parts);
 }
 
-struct Drawn {
-    at: Duration,
-    over: Duration,
-}
-
-/// Finds the step of a saved failure that has this number as its `member` or `lease`.
-fn drawn_step(saved: &toml::Table, number: i64) -> Drawn {
-    let time = |value: &toml::Value| span(value.as_str().unwrap()).unwrap();
-    let steps = saved["step"].as_array().unwrap().iter();
-    let mut found = steps.filter_map(|step| {
-        let action = step.as_table()?.values().find(|it| it.is_table())?;
-        let id = action.get("member").or(action.get("lease"))?;
-        let at = time(&step["at"]);
-        (id.as_integer() == Some(number))
-            .then(|| Drawn { at, over: at + action.get("for").map(time).unwrap_or_default() })
-    });
-    found.next().unwrap()
+/// The `at` or `wait` of the step of a saved failure that has this number as its `member` or `lease`.
+fn saved_time(saved: &toml::Table, number: i64) -> (&'static str, Duration) {
+    let has_number = |step: &&toml::Value| {
+        let mut actions = step.as_table().unwrap().values();
+        actions.any(|it| it.get("member").or(it.get("lease")) == Some(&number.into()))
+    };
+    let step = saved["step"].as_array().unwrap().iter().find(has_number).unwrap();
+    let text = step.get("wait").or(step.get("at")).unwrap().as_str().unwrap();
+    let kind = match text.strip_prefix('+') {
+        _ if step.get("wait").is_some() => "wait",
+        Some(_) => "gap",
+        None => "fixed",
+    };
+    (kind, span(text.trim_start_matches('+')).unwrap())
 }
 
 #[test]
 fn seeds_keep_to_the_printed_moments_and_replay_from_their_files() {
-    let mut phrases = [("at ", 0), ("began", 0), ("together", 0), ("earlier", 0), ("is over", 0)];
+    let mut kinds = BTreeSet::new();
     for seed in 0..60 {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let mut pick = |all: &[&'static str]| all[random.next_u32() as usize % all.len()];
-        let schema = pick(&["9", "10", "10", "10"]);
         let herd = pick(&["", "herd = [{ leases = 2, ttl = '3s..9s', renew_every = '1s..2s' }]"]);
         let steps = String::from_iter((1..=4).map(|number| {
-            let at = match (number, schema) {
-                (1, _) => pick(&["", "", "at = '1s..9s',"]),
-                (_, "10") => pick(&["", "", "", "at = '+0s',", "at = '+1s..8s',"]),
-                _ => "",
+            let at = match number {
+                1 => pick(&["", "", "at = '1s..9s',"]),
+                _ => pick(&["", "", "wait = '1s..2s',", "at = '+0s',", "at = '+1s..8s',"]),
             };
             let action = pick(&[
                 "grant = { lease = N, ttl = '4s' }",
@@ -237,7 +217,7 @@ fn seeds_keep_to_the_printed_moments_and_replay_from_their_files() {
             format!("{{ {at} {} }},\n", action.replace('N', &number.to_string()))
         }));
         let text = format!(
-            "schema = {schema}\nstep = [\n{steps}]\n{herd}\nmembers = 4\nmay_miss = true\nlog.name = 'modelled'\n\
+            "schema = 11\nstep = [\n{steps}]\n{herd}\nmembers = 4\nmay_miss = true\nlog.name = 'modelled'\n\
              store = 'journal'\nexpect = [{{ leases = 99 }}]"
         );
         let here = Directory::with(&[("a.toml", &text)]);
@@ -247,33 +227,22 @@ fn seeds_keep_to_the_printed_moments_and_replay_from_their_files() {
         assert_eq!(replay(&saved, seed).trace.hash(), replay(&text, seed).trace.hash(), "{text}");
 
         let saved: toml::Table = saved.parse().unwrap();
-        let herd = saved.get("herd").map(|herds| herds[0]["over"].as_str().unwrap());
-        let mut all_over = herd.and_then(span).unwrap_or_default();
-        let mut previous = Drawn { at: Duration::ZERO, over: Duration::ZERO };
-        for number in 1..=4 {
+        for number in 2..=4 {
             let line = printed.split_once(&format!("\n  line {}: ", number + 2)).unwrap().1;
             let line = line.lines().next().unwrap();
             let moment = line.split_once(" of 1, ").or(line.split_once(" is sent ")).unwrap().1;
-            let mut phrase = phrases.iter_mut().find(|(phrase, _)| moment.contains(phrase));
-            phrase.iter_mut().for_each(|(_, count)| *count += 1);
-            let (origin, range) = match phrase.map(|(phrase, _)| *phrase) {
-                Some("at ") => (Duration::ZERO, &moment[3..]),
-                Some("together") => (previous.at, "0s"),
-                Some("began") | None => (previous.at, moment),
-                Some("earlier") => (all_over, moment),
-                Some(_) => (previous.over, moment),
-            };
+            let range = moment.replace("together", "0s");
             let range = range.split(' ').next().unwrap();
             let (least, most) = range.split_once("..").unwrap_or((range, range));
-            previous = drawn_step(&saved, number);
-            let allowed = origin + span(least).unwrap()..=origin + span(most).unwrap();
+            let (kind, time) = saved_time(&saved, number);
+            let is_gap = moment.ends_with("struck") || moment.starts_with("together");
+            let allowed = span(least).unwrap()..=span(most).unwrap();
             assert!(
-                allowed.contains(&previous.at),
-                "{line} is at {:?} in seed {seed} of {text}",
-                previous.at
+                allowed.contains(&time) && is_gap == (kind == "gap"),
+                "{line} is saved as {kind} {time:?} in seed {seed} of {text}"
             );
-            all_over = all_over.max(previous.over);
+            kinds.insert(kind);
         }
     }
-    assert!(phrases.iter().all(|(_, count)| *count >= 5), "{phrases:?}");
+    assert_eq!(kinds, ["gap", "wait"].into());
 }

@@ -25,16 +25,6 @@ fn assert_note_of_file(text: &str, note: &str, edits: &[(&str, &str)]) {
 }
 
 #[test]
-fn ending_cuts_a_fault() {
-    for fault in ["kill", "crash", "pause"] {
-        let body = format!(
-            "step = [{{ at = '2s', {fault} = {{ member = 2, for = '1s..1m' }} }}]\nending.at = '9s'"
-        );
-        assert_note(&body, "the ending at 9s cuts", &[("1m", "7s"), ("at = '20s'", "at = '9s'")]);
-    }
-}
-
-#[test]
 fn network_spares_clients() {
     assert_note(
         "network.latency = '0s..9ms'",
@@ -47,7 +37,7 @@ fn network_spares_clients() {
 fn fixed_moment() {
     let edits = [("'9s'", "'8s..9s'"), ("client = 'etcd'", "renew_every = '2s', over = '2s'")];
     assert_note(
-        "step = [{ at = '9s', kill = { member = 2 } }]",
+        "step = [{ at = '9s', kill = { member = 2, for = '1s' } }]",
         "with at = \"9s\" in line 7",
         &edits,
     );
@@ -61,37 +51,6 @@ fn fixed_moment_for_a_lock() {
     );
     let note = "with at = \"+8s\" in line 3, every seed hits app-1 at the same moment";
     assert_note_of_file(&text, note, &[("+8s", "+8s..12s"), ("at = '+8s', ", "")]);
-}
-
-#[test]
-fn fault_precedes_the_clients() {
-    let text = short(
-        "herd = [{ leases = 4, ttl = '30s', client = 'etcd' }]\n\
-         step = [{ at = '2s', kill = { member = 'all', for = '1s' } }]\nexpect = [{ lapsed = 0 }]",
-    );
-    let edits = [("'2s'", "'10s'"), ("'etcd'", "'etcd', over = '10s'"), ("at = '2s', ", "")];
-    assert_note_of_file(
-        &text,
-        "before all clients are running, at 10s; leave out each `at`",
-        &edits,
-    );
-}
-
-#[test]
-fn old_schema_spares_loops() {
-    let text = schema_8(&format!(
-        "herd = [{{ leases = 2, ttl = '2m', renew_every = '2s' }}]\n\
-         step = [{{ at = '5s', crash = {{ member = 2 }} }}]\n{LAPSED}"
-    ));
-    let edits = [
-        ("schema = 8", "schema = 9"),
-        ("crash", "kill"),
-        ("renew_every = '2s'", "client = 'etcd'"),
-        ("members", "may_miss = true\nmembers"),
-        ("lapsed = 0", "leases = 2"),
-    ];
-    assert_note_of_file(&text, "before schema 9, loops do not see the `crash`", &edits);
-    assert_note_of_file(&on("raft", &edited(&text, "crash", "join")), "the `join`", &[]);
 }
 
 #[test]
@@ -123,7 +82,7 @@ fn slow_client_is_not_failing() {
         "} }]\nexpect = [{",
         "} }, { at = '+30s', pause = { member = 1 } }]\nexpect = [{ within = '3s',",
     );
-    assert!(fuzz(&edited(&stopped, "'12s'", "'60s'"), 1, 0).contains("still failing to renew"));
+    assert!(fuzz(&edited(&stopped, "'12s'", "'60s'"), 1, 6).contains("still failing to renew"));
 }
 
 #[test]
@@ -141,12 +100,17 @@ fn modelled_leader_stays_for_any_named_primary() {
 
 #[test]
 fn no_renew_since_the_fault() {
-    let edits = [
+    let text = schema_8(&format!(
+        "herd = [{{ leases = 2, ttl = '2m', client = 'etcd' }}]\nstep = [{{ at = '9s', crash = {{ member = 2 }} }}]\n{LAPSED}"
+    ));
+    assert!(fuzz(&text, 1, 6).contains("had not renewed since"));
+    for (from, to) in [
         ("2 } }", "2, for = '3s' } }"),
         ("} }]", "} }, { at = '12s', restart = { member = 2 } }]"),
         ("client = 'etcd'", "renew_every = '2s'"),
-    ];
-    assert_note("step = [{ at = '9s', crash = { member = 2 } }]", "had not renewed since", &edits);
+    ] {
+        fuzz(&edited(&text, from, to), 1, 0);
+    }
 }
 
 #[test]

@@ -65,10 +65,9 @@ fn request_is_retried_until_served() {
          { at = '+2s', revoke = { lease = 7 } }]\nexpect = [{ within = '1s', lease = 7, present = false }]",
     );
     clean_on_seeds(&text);
-    let sent_once = edited(&text, "{ lease = 7 }", "{ lease = 7, member = 1 }");
-    let sent_once = edited(&sent_once, "within = '1s', ", "");
-    assert_eq!(replay(&sent_once, 0).verdict(), Verdict::Vacuous);
-    clean(&edited(&sent_once, "member = 1", "member = 1, answer = 'none'"), 0);
+    let unserved = edited(&edited(&text, ", for = '4s'", ""), "expect", "# expect");
+    assert_eq!(replay(&unserved, 0).verdict(), Verdict::Vacuous);
+    clean(&edited(&unserved, "{ lease = 7 }", "{ lease = 7, answer = 'unknown' }"), 0);
 }
 
 #[test]
@@ -86,7 +85,10 @@ fn repeat_resolves_its_role_in_each_round() {
 #[test]
 fn shipped_stories_fail_when_negated() {
     for name in ["lease-survives-a-demotion", "lease-survives-a-power-loss"] {
-        assert_missed(&edited(&shipped(name), "[{ lease = 7, items = [\"web\", ", "[{ lease = 7, items = ["), "web");
+        assert_missed(
+            &edited(&shipped(name), "[{ lease = 7, items = [\"web\", ", "[{ lease = 7, items = ["),
+            "web",
+        );
     }
     let report = clean(&shipped("crash-between-expiry-and-delete"), 0);
     assert!(line(&report, "power lost").at < line(&report, "delete lease 7").at);

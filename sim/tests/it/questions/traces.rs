@@ -76,6 +76,6 @@ fn crash_strikes_during_the_commit() {
         0,
     );
     let crash = line(&report, "power lost");
-    assert!(crash.at >= line(&report, "grant lease 7").at, "{}", report.trace);
-    assert!(crash.at - line(&report, "grant lease 7").at < std::time::Duration::from_millis(50));
+    let commit = line(&report, "flushes what it has deferred up to #6");
+    assert_eq!((crash.at.as_millis(), crash.member), (commit.at.as_millis(), commit.member));
 }

@@ -77,8 +77,8 @@ fn request_is_never_served() {
 #[test]
 fn fault_has_no_effect() {
     let body = "log.name = 'local'\n\
-        step = [{ at = '5s', full-disk = { member = 1, for = '2s' } }, { at = '1s', grant = { ttl = '1m' } }]";
-    assert_vacuous(body, "full-disk", ["at = '1s'", "at = '6s'"]);
+        step = [{ at = '5s', slow-disk = { member = 1, by = '1s', for = '2s' } }, { at = '1s', grant = { ttl = '1m' } }]";
+    assert_vacuous(body, "slow-disk", ["at = '1s'", "at = '6s'"]);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use lessor_sim_libc::Call;
-pub(in crate::host) use lessor_sim_libc::forbid_exit;
+pub(in crate::host) use lessor_sim_libc::enter_run;
 
 use self::kernel::Kernel;
 pub(super) use self::member::MemberSystem;

@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use lessor::{
-    Command, Error, HostCommand, Item, LeaseId, LeaseRecord, LeaseStatus, LogIndex, Request,
-    RequestError, Response,
+    Command, Error, HostCommand, Item, LeaseId, LeaseRecord, LogIndex, Request, RequestError,
+    Response,
 };
 
 use crate::judge::Subject;
@@ -22,7 +22,9 @@ use crate::scenario::{PartName, Script};
 /// The history of each lease and item, by log index.
 #[derive(Debug, Default)]
 pub(crate) struct Linearizability {
-    leases: BTreeMap<LeaseId, Vec<(LogIndex, Option<Lease>)>>,
+    leases: BTreeMap<LeaseId, Vec<(LogIndex, Option<LeaseRecord>)>>,
+    /// All items that each lease has ever held. A copy for each version would take quadratic space.
+    attached: BTreeMap<LeaseId, BTreeSet<Item>>,
     holders: BTreeMap<Item, Vec<(LogIndex, Option<LeaseId>)>>,
     /// The number of leases over time.
     counts: Vec<(LogIndex, usize)>,
@@ -94,11 +96,15 @@ impl Linearizability {
         let to = applied.items.iter().filter_map(|item| state.holders.get(item).copied());
         let leases = applied.leases.iter().copied().chain(from).chain(to);
         for id in leases.collect::<BTreeSet<_>>() {
-            self.leases.entry(id).or_default().push((at, state.leases.get(&id).cloned()));
+            let record = |it: &Lease| LeaseRecord { id, ttl: it.ttl, remaining: it.remaining };
+            self.leases.entry(id).or_default().push((at, state.leases.get(&id).map(record)));
         }
         for item in &applied.items {
             let holder = state.holders.get(item).copied();
             self.holders.entry(item.clone()).or_default().push((at, holder));
+            if let Some(holder) = holder {
+                self.attached.entry(holder).or_default().insert(item.clone());
+            }
         }
         if self.counts.last().is_none_or(|(_, count)| *count != state.leases.len()) {
             self.counts.push((at, state.leases.len()));
@@ -134,7 +140,7 @@ impl Linearizability {
         answer: &Result<Response, RequestError>,
         between: (LogIndex, LogIndex),
     ) -> Option<Option<LogIndex>> {
-        let exists = |lease: Option<&Lease>| lease.is_some();
+        let exists = |lease: Option<&LeaseRecord>| lease.is_some();
         Some(match (request, answer) {
             (Request::Grant { .. }, Ok(Response::Granted { id, ttl, index })) => {
                 let command = Command::Grant { id: *id, ttl: *ttl };
@@ -142,7 +148,7 @@ impl Linearizability {
             }
             // The lease was granted at that index, or already existed.
             (Request::GrantOnce { request, .. }, Ok(Response::Granted { id, ttl, index })) => {
-                let granted = |lease: Option<&Lease>| {
+                let granted = |lease: Option<&LeaseRecord>| {
                     *id == request.lease() && lease.is_some_and(|is| is.ttl == *ttl)
                 };
                 self.index_where(*id, only(*index, between), granted)
@@ -189,25 +195,22 @@ impl Linearizability {
                 Err(RequestError::Refused(Error::LeaseNotFound)),
             ) => self.index_where(*id, between, |lease| lease.is_none()),
             (Request::Lookup { id }, Ok(Response::Lookup(status))) => {
-                self.index_where(*id, between, |lease| {
-                    found(*id, lease) == status.as_ref().map(known)
-                })
+                let actual = status.as_ref().map(|it| (it.record, it.items.iter().collect()));
+                self.index_with_items(*id, between, |lease| lease == actual)
             }
-            (Request::TimeToLive { id }, Ok(Response::TimeToLive(status))) => {
-                self.index_where(*id, between, |lease| {
-                    let held = found(*id, lease).map(|(record, items)| (record, items.len()));
+            (Request::TimeToLive { id }, Ok(Response::TimeToLive(status))) => self
+                .index_with_items(*id, between, |lease| {
+                    let held = lease.map(|(record, items)| (record, items.len()));
                     held == status.map(|status| (status.record, status.items))
-                })
-            }
-            (Request::Items { id, after, limit }, Ok(Response::Items(items))) => {
-                self.index_where(*id, between, |lease| {
-                    let page = |lease: &Lease| {
-                        let behind = lease.items.iter().filter(|item| Some(*item) > after.as_ref());
+                }),
+            (Request::Items { id, after, limit }, Ok(Response::Items(items))) => self
+                .index_with_items(*id, between, |lease| {
+                    let page = lease.map(|(_, all)| {
+                        let behind = all.into_iter().filter(|item| Some(*item) > after.as_ref());
                         behind.take(*limit).cloned().collect::<Vec<_>>()
-                    };
-                    lease.map(page) == *items
-                })
-            }
+                    });
+                    page == *items
+                }),
             (Request::LeaseOf { item }, Ok(Response::LeaseOf(holder))) => {
                 let versions = self.holders.get(item).map_or(&[][..], Vec::as_slice);
                 let mut indexes = changes(versions, between);
@@ -246,10 +249,25 @@ impl Linearizability {
         &self,
         id: LeaseId,
         between: (LogIndex, LogIndex),
-        right: impl Fn(Option<&Lease>) -> bool,
+        right: impl Fn(Option<&LeaseRecord>) -> bool,
     ) -> Option<LogIndex> {
         let versions = self.leases.get(&id).map_or(&[][..], Vec::as_slice);
         changes(versions, between).find(|at| right(self.lease(id, *at)))
+    }
+
+    /// As [`index_where`](Self::index_where), for a predicate that also gets the lease's items.
+    fn index_with_items<'a>(
+        &'a self,
+        id: LeaseId,
+        between: (LogIndex, LogIndex),
+        right: impl Fn(Option<(LeaseRecord, Vec<&'a Item>)>) -> bool,
+    ) -> Option<LogIndex> {
+        let items = |at| {
+            let is_held = |item: &&Item| version(&self.holders[*item], at) == Some(&Some(id));
+            self.attached.get(&id).into_iter().flatten().filter(is_held).collect()
+        };
+        let versions = self.leases.get(&id).map_or(&[][..], Vec::as_slice);
+        changes(versions, between).find(|at| right(self.lease(id, *at).map(|it| (*it, items(*at)))))
     }
 
     /// The first index at which `by` is the holder of the first of `items` that a lease other than `id` holds.
@@ -270,26 +288,13 @@ impl Linearizability {
         })
     }
 
-    fn lease(&self, id: LeaseId, at: LogIndex) -> Option<&Lease> {
+    fn lease(&self, id: LeaseId, at: LogIndex) -> Option<&LeaseRecord> {
         version(self.leases.get(&id)?, at)?.as_ref()
     }
 
     fn count(&self, at: LogIndex) -> usize {
         version(&self.counts, at).copied().unwrap_or_default()
     }
-}
-
-/// A lease in a form common to the log and to responses.
-type Known<'a> = (LeaseRecord, Vec<&'a Item>);
-
-fn found(id: LeaseId, lease: Option<&Lease>) -> Option<Known<'_>> {
-    let lease = lease?;
-    let record = LeaseRecord { id, ttl: lease.ttl, remaining: lease.remaining };
-    Some((record, lease.items.iter().collect()))
-}
-
-fn known(status: &LeaseStatus) -> Known<'_> {
-    (status.record, status.items.iter().collect())
 }
 
 /// Intersects the range with one index.
@@ -315,7 +320,7 @@ fn changes<T>(
 
 #[cfg(test)]
 mod tests {
-    use lessor::{LeaseOrder, Ttl};
+    use lessor::{LeaseOrder, LeaseStatus, Ttl};
 
     use super::*;
     use crate::judge::invariant::harness::{

@@ -1,0 +1,79 @@
+//! Estimates the work of a scenario, so that one that would exhaust memory or never end is refused before it runs.
+
+use std::time::Duration;
+
+use super::operation::Workload;
+use super::{Fault, Policy, Script, ScriptStep};
+
+/// The most work of one run. The unit is a renew.
+const BUDGET: f64 = 1e8;
+/// The work for a lease or an item, which each member keeps in memory.
+const STORED: f64 = 25.0;
+/// A key of this length costs as much as another item.
+const KEY_BYTES: f64 = 256.0;
+const CHECKPOINT: f64 = 10.0;
+const NEW_STORE: f64 = 1_000.0;
+
+/// Refuses a scenario whose most laborious draw exceeds the budget. The error has the line of the largest part.
+pub(super) fn check(lowest: &Script, herd_line: usize) -> Result<(), (usize, String)> {
+    let highest = lowest.highest();
+    let min_ttl = lowest.config.slowest().min_ttl.as_duration();
+    let interval = lowest.config.all.checkpoint_interval;
+    let herds = lowest.herds.iter().zip(&highest.herds).map(|(herd, longest)| {
+        let name_bytes = u32::try_from(herd.name.len()).unwrap_or(u32::MAX);
+        let items = f64::from(herd.items) * (1.0 + f64::from(name_bytes) / KEY_BYTES);
+        let time = longest.until.unwrap_or(highest.duration).saturating_sub(herd.start);
+        let renews = if herd.renews() { rounds(time, herd.renew_interval(min_ttl)) } else { 0.0 };
+        let writes = if herd.policy == Policy::Writes { items } else { 0.0 };
+        let ttl = longest.ttl.as_duration();
+        let life = if herd.renews() { time } else { time.min(ttl) };
+        let is_checkpointed =
+            ttl > interval && (!herd.renews() || longest.renew_interval(min_ttl) > interval);
+        let checkpoints = if is_checkpointed { rounds(life, interval) } else { 0.0 };
+        let of_lease = STORED * (1.0 + items) + renews * (1.0 + writes) + CHECKPOINT * checkpoints;
+        let work = f64::from(herd.leases) * of_lease;
+        (
+            work,
+            herd_line,
+            format!("the `leases`, `items` or renews of {}", herd.name.escape_debug()),
+        )
+    });
+    let latest = highest.steps_by_position();
+    let steps = lowest.steps.iter().filter_map(|step| {
+        let left = highest.duration.saturating_sub(step.at);
+        let time = latest[&step.position].length().map_or(left, |length| length.min(left));
+        Some((of_step(step, time)?, step.line, format!("the rounds of `{}`", step.action.name())))
+    });
+    let parts = Vec::from_iter(herds.chain(steps));
+    let total: f64 = parts.iter().map(|(work, ..)| work).sum();
+    match parts.into_iter().max_by(|one, other| one.0.total_cmp(&other.0)) {
+        Some((_, line, largest)) if total > BUDGET => Err((
+            line,
+            format!(
+                "a run would be as much work as {total:.0} renews, but the limit is {BUDGET}; reduce {largest}, or the \
+                 `duration`"
+            ),
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// The work of a step that acts again and again, for at most this time.
+fn of_step(step: &ScriptStep, time: Duration) -> Option<f64> {
+    match (step.action.fault(), step.action.workload()) {
+        (Some(Fault::CreateAtOnce { engines, count, .. }), _) => {
+            Some(NEW_STORE * f64::from(*engines) * f64::from(*count))
+        }
+        (Some(Fault::Flap { down, up, .. }), _) => {
+            Some(STORED * rounds(time, down.0.saturating_add(up.0)))
+        }
+        (_, Some(Workload::Load { every, key_bytes, .. })) => {
+            Some(rounds(time, every.0) * (STORED + f64::from(*key_bytes) / KEY_BYTES))
+        }
+        _ => None,
+    }
+}
+
+fn rounds(time: Duration, interval: Duration) -> f64 {
+    time.div_duration_f64(interval.max(Duration::from_millis(1)))
+}
