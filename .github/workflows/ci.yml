@@ -25,7 +25,7 @@ jobs:
           apt-get update &&
           apt-get install --yes --no-install-recommends bzip2 chromium curl gdb procps protobuf-compiler python3-venv shellcheck
           valgrind
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with: { init-shell: none }
       # With this target, the gate also builds the core without std.
       - run: rustup target add thumbv7em-none-eabi

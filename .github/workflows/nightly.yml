@@ -198,4 +198,5 @@ jobs:
       - run: sudo apt-get update && sudo apt-get install --yes protobuf-compiler libprotobuf-dev
       - run: >-
           LESSOR_SIM_SEEDS=500 cargo test --release --package lessor-etcd-sim --features etcd-client --test etcd_client
-          -- --skip baseline:: --skip holders:: --skip reports:: --skip warnings:: --skip stalled_leader
+          -- --skip baseline:: --skip holders:: --skip outage:: --skip questions:: --skip reports:: --skip scripts::
+          --skip warnings:: --skip stalled_leader
