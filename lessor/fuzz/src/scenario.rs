@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use lessor_sim::scenario::{Script, ScenarioError};
+use lessor_sim::scenario::{ScenarioError, Script};
 
 use crate::Canary;
 

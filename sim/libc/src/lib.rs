@@ -13,7 +13,8 @@
 //! | `close`, `fcntl` | Count a socket's descriptors, and shut it down with the last. |
 //! | `getaddrinfo` | Knows only the simulated hosts. |
 //! | `uname`, `getpid` | Return the simulated host name and process ID. |
-//! | `syscall(SYS_getrandom)` | Calls `getrandom`, which madsim seeds; also between the turns of a [simulation](enter_simulation). |
+//! | `syscall(SYS_getrandom)` | Calls `getrandom`, which madsim seeds; also outside a process, after [`enter_run`]. |
+//! | `pthread_atfork` | Ignores the handler of rand 0.8. |
 //! | `sigaction` | Installs nothing, and keeps the handler of SIGTERM for [`raise_sigterm`]. |
 //! | `pthread_create` | Fails unless the thread is [admitted](Process::admit_thread). |
 //! | `exit` | Reports the call, and fails the test program; also outside a process, after [`enter_run`]. |

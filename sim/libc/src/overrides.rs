@@ -186,6 +186,12 @@ overrides! {
         real(number, a, b, c, d, e, f)
     }
 
+    // rand 0.8 passes one counter as all three handlers, and reseeds every thread's generator once that has changed. A
+    // fork in any other test would then change the runs in progress. Later versions of rand have no such handler.
+    fn __register_atfork as real(prepare: *mut c_void, parent: *mut c_void, child: *mut c_void, library: *mut c_void) -> c_int {
+        if prepare == parent && parent == child { 0 } else { real(prepare, parent, child, library) }
+    }
+
     fn sigaction as real(signal: c_int, new: *const libc::sigaction, old: *mut libc::sigaction) -> c_int {
         let (Some(process), Some(action)) = (Process::current(), new.as_ref()) else {
             return real(signal, new, old);

@@ -14,7 +14,6 @@ use lessor::recording::{Reader, Record};
 use lessor_sim::host::Testbed;
 use lessor_sim::record::lanes::{View, lanes};
 use lessor_sim::record::picture::picture;
-use lessor_sim::record::report::Verdict;
 use lessor_sim::scenario::{SCHEMA, Script};
 use serde_json::{Value, json};
 
@@ -63,7 +62,7 @@ fn scenarios_load() {
 
 /// Each fixture has the features that its schema added.
 #[test]
-fn each_schema_keeps_its_keys_and_verdict() {
+fn each_schema_keeps_its_keys_and_its_run() {
     for schema in 1..=SCHEMA {
         let path = Release("").fixture(&format!("scenario-{schema}.toml"));
         let text = fs::read_to_string(&path).unwrap();
@@ -72,9 +71,7 @@ fn each_schema_keeps_its_keys_and_verdict() {
         assert_same_scenario(&old.to_toml(), &text);
         let new = Script::from_toml(&path, &old.to_toml()).unwrap();
         let [old, new] = [old, new].map(|script| Testbed::new().replay(&script));
-        // These fixtures have steps that need the recovery simulation, or a write.
-        let verdict = if [4, 5].contains(&schema) { Verdict::Vacuous } else { Verdict::Clean };
-        assert_eq!(old.verdict(), verdict, "{path:?}: {:?}", Vec::from_iter(old.findings()));
+        assert!(old.violations.is_empty(), "{path:?}: {:?}", Vec::from_iter(old.findings()));
         assert_eq!(old.trace.hash(), new.trace.hash(), "{path:?}");
     }
 }

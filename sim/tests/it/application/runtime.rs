@@ -279,6 +279,26 @@ fn blocking_work_is_deterministic() {
     simulation.duration(9 * SECOND).seeds(0..17).regressions(directory.path().join("saved")).run();
 }
 
+/// Seed 0 runs twice, and only one of those runs forks.
+#[test]
+#[cfg(target_os = "linux")]
+fn fork_does_not_reseed_rand() {
+    static FORKS: std::sync::atomic::AtomicBool = std::sync::atomic::AtomicBool::new(true);
+    let main = async |client: Client<()>| {
+        let fork = |(): &mut ()| {
+            if FORKS.fetch_not(std::sync::atomic::Ordering::Relaxed) {
+                // A changed PATH makes std call `fork` instead of `posix_spawn`.
+                drop(std::process::Command::new("absent").env("PATH", "").status());
+            }
+        };
+        client.call("fork", fork).await;
+        let sum = (0..100).map(|_| rand::random::<u64>()).fold(0, u64::wrapping_add);
+        tracing::info!(sum);
+        std::future::pending().await
+    };
+    Simulation::new(|| ()).on_raft().client("a", main).seeds(0..1).run();
+}
+
 #[test]
 #[cfg(target_os = "linux")]
 fn rand_0_8_is_seeded() {

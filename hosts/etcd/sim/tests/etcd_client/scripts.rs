@@ -70,7 +70,8 @@ fn conditions_that_etcd_does_not_show_are_refused() {
         ("primary = 'any'", false),
     ] {
         let directory = tempfile::tempdir().unwrap();
-        let text = format!("{KILL_THE_HOLDER}expect = [{{ at = '9s', {condition} }}]");
+        let text =
+            format!("may_miss = true\n{KILL_THE_HOLDER}expect = [{{ at = '9s', {condition} }}]");
         let test = || election(Duration::from_secs(2)).regressions(directory.path());
         let on_seeds = test().script(Script::from_toml("x", &text).unwrap()).seeds(0..1).try_run();
         std::fs::write(directory.path().join("x.toml"), text).unwrap();
