@@ -279,24 +279,27 @@ fn blocking_work_is_deterministic() {
     simulation.duration(9 * SECOND).seeds(0..17).regressions(directory.path().join("saved")).run();
 }
 
-/// Seed 0 runs twice, and only one of those runs forks.
 #[test]
 #[cfg(target_os = "linux")]
 fn fork_does_not_reseed_rand() {
-    static FORKS: std::sync::atomic::AtomicBool = std::sync::atomic::AtomicBool::new(true);
-    let main = async |client: Client<()>| {
-        let fork = |(): &mut ()| {
-            if FORKS.fetch_not(std::sync::atomic::Ordering::Relaxed) {
+    let draws = |forks: bool| {
+        let (sender, numbers) = std::sync::mpsc::channel();
+        let main = move |client: Client<()>| {
+            let sender = sender.clone();
+            async move {
+                sender.send(rand::random::<u64>())?;
                 // A changed PATH makes std call `fork` instead of `posix_spawn`.
-                drop(std::process::Command::new("absent").env("PATH", "").status());
+                let fork = || drop(std::process::Command::new("absent").env("PATH", "").status());
+                client.call("fork", move |()| forks.then(fork).is_some()).await;
+                (0..100).try_for_each(|_| sender.send(rand::random()))?;
+                Ok(())
             }
         };
-        client.call("fork", fork).await;
-        let sum = (0..100).map(|_| rand::random::<u64>()).fold(0, u64::wrapping_add);
-        tracing::info!(sum);
-        std::future::pending().await
+        Simulation::new(|| ()).client("a", main).seeds(0..1).run();
+        Vec::from_iter(numbers.try_iter().take(101))
     };
-    Simulation::new(|| ()).on_raft().client("a", main).seeds(0..1).run();
+    let unforked = draws(false);
+    assert_eq!((unforked.len(), draws(true)), (101, unforked));
 }
 
 #[test]
