@@ -301,24 +301,18 @@ impl<'a> Reader<'a> {
         let Some((&[a, b, c, d, ref sum @ ..], records)) = written.split_first_chunk::<8>() else {
             return !self.block.is_empty();
         };
-        // If a prefix has the checksum, then the block is whole and its length is corrupt.
+        // A prefix that has the checksum is a whole block with a corrupt length. The checksum is short, so one of many
+        // prefixes can match by chance; that one is followed by neither the end nor another block.
         let mut checksum = Checksum::default();
-        let completes = |byte: &u8| {
+        let ends_block = |(at, byte): (usize, &u8)| {
             checksum.push(*byte);
+            let after = &records[at + 1..];
             checksum.clone().finish() == u32::from_le_bytes(*sum)
+                && (after.is_empty() || split_block(after).is_some())
         };
         !self.block.is_empty()
             || u64::from(u32::from_le_bytes([a, b, c, d])) <= records.len() as u64
-            || records.iter().any(completes)
-    }
-
-    /// The records of the next block, if it is intact.
-    fn next_block(&self) -> Option<(&'a [u8], &'a [u8])> {
-        let (head, rest) = self.rest.split_at_checked(8)?;
-        let (length, sum) = head.split_at(4);
-        let length = usize::try_from(u32::from_le_bytes(length.try_into().ok()?)).ok()?;
-        let (records, rest) = rest.split_at_checked(length)?;
-        (Checksum::of(records).to_le_bytes() == sum).then_some((records, rest))
+            || records.iter().enumerate().any(ends_block)
     }
 
     /// The next record, if it has the short form.
@@ -392,7 +386,7 @@ impl Iterator for Reader<'_> {
 
     fn next(&mut self) -> Option<Record> {
         if self.block.is_empty() {
-            (self.block, self.rest) = self.next_block()?;
+            (self.block, self.rest) = split_block(self.rest)?;
         }
         if let [(RENEW..), ..] = self.block { self.short() } else { self.long() }
     }
@@ -513,6 +507,15 @@ impl Flavor for Bytes<'_> {
     }
 }
 
+/// The records of the first block, if it is intact, and what follows it.
+fn split_block(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (head, rest) = bytes.split_at_checked(8)?;
+    let (length, sum) = head.split_at(4);
+    let length = usize::try_from(u32::from_le_bytes(length.try_into().ok()?)).ok()?;
+    let (records, rest) = rest.split_at_checked(length)?;
+    (Checksum::of(records).to_le_bytes() == sum).then_some((records, rest))
+}
+
 /// The time and the step in the first half of a short record; both may be negative, modulo 2^64.
 fn unpack(head: u64) -> (u64, u64) {
     let since = (head << 32).cast_signed() >> 40;
@@ -610,16 +613,28 @@ mod tests {
         for cut in whole.len()..twice.len() {
             let mut reader = Reader::new(&twice[..cut]).unwrap();
             assert_eq!((reader.by_ref().count(), reader.unread()), (records, cut - whole.len()));
+            assert!(!reader.is_corrupt(), "cut at {cut}");
         }
-        for damaged in whole.len()..twice.len() {
+        for (damaged, mask) in
+            (Writer::HEADER.len()..twice.len()).flat_map(|at| [0x01, 0x10, 0xff].map(|it| (at, it)))
+        {
             let mut file = twice.clone();
-            file[damaged] ^= 0x10;
+            file[damaged] ^= mask;
             let mut reader = Reader::new(&file).unwrap();
-            assert_eq!(reader.by_ref().count(), records, "byte {damaged}");
-            assert!(reader.unread() > 0);
+            let intact = if damaged < whole.len() { 0 } else { records };
+            assert_eq!(reader.by_ref().count(), intact, "byte {damaged}");
+            assert!(reader.is_corrupt(), "byte {damaged}");
         }
         assert_eq!(Reader::new(&twice).unwrap().count(), 2 * records);
         assert_eq!(Reader::new(b"lessor recording 1\n").err(), Some(FormatError));
+    }
+
+    #[test]
+    fn torn_block_whose_prefix_has_the_checksum() {
+        let torn = [7; 50];
+        let sum = Checksum::of(&torn[..10]).to_le_bytes();
+        let file = [Writer::HEADER, &100_u32.to_le_bytes(), &sum, &torn].concat();
+        assert!(!Reader::new(&file).unwrap().is_corrupt());
     }
 
     #[test]
