@@ -21,6 +21,7 @@ use crate::storage::files::{FileSystem, SystemFiles};
 use crate::storage::journal_file::{BesideStore, JournalFile};
 use crate::storage::origin::{Origin, hash};
 use crate::storage::stakes::Stakes;
+use crate::transport::platform::unix_micros;
 use crate::{OpenError, RaftError, Settings, peer};
 
 /// The highest `min_index`. It leaves the indexes and terms of a restored group room to grow.
@@ -29,8 +30,8 @@ const MAX_MIN_INDEX: u64 = 1 << 62;
 /// Takes a store out of its group, so that it is a standalone engine's store again, with all its leases. It can then
 /// bootstrap a new group alone, which others join. `prepare` sets what [`Config::store`](crate::Config::store) does.
 ///
-/// Entries that the lease store lacks are applied first, even uncommitted ones. If the old group got further than this
-/// store, fencing tokens repeat; [`restore`] avoids that.
+/// Entries that the lease store lacks are applied first, even uncommitted ones. The log index then skips to the
+/// microseconds since 1970, so that fencing tokens keep rising although the old group may have got further.
 ///
 /// Unless the member was the only voter, the store may lack locks. So its first start
 /// [waits](lessor::Config::lock_ttl) for their holders, and its leases last one more TTL but cannot be renewed.
@@ -43,7 +44,7 @@ pub fn leave_group(
     path: impl AsRef<Path>,
     prepare: impl FnOnce(RedbBackend) -> RedbBackend,
 ) -> Result<(), OpenError> {
-    Recovery::new(LogIndex(0)).leave(path.as_ref(), prepare).map(drop)
+    Recovery::new(LogIndex(unix_micros())).leave(path.as_ref(), prepare).map(drop)
 }
 
 /// Does the same as [`leave_group`], for a member that is opened by [`open_with_backend`](crate::open_with_backend).
@@ -56,7 +57,9 @@ pub fn leave_group_with_backend<B: Backend>(
     prepare: impl FnOnce(RedbBackend) -> RedbBackend,
     wrap: impl FnOnce(Box<dyn Backend>) -> B,
 ) -> Result<(), OpenError> {
-    Recovery::new(LogIndex(0)).leave_with_backend(path.as_ref(), prepare, wrap).map(drop)
+    Recovery::new(LogIndex(unix_micros()))
+        .leave_with_backend(path.as_ref(), prepare, wrap)
+        .map(drop)
 }
 
 /// Takes a store out of its group even if its journal is missing or damaged, and advances its index as [`restore`] does.
@@ -102,8 +105,8 @@ impl fmt::Display for Salvaged {
 }
 
 /// Creates `store` from a [backup](crate::Admin::backup), or from the store of a stopped member, which is not changed.
-/// If that member crashed, its journal must be beside it. The result is as after [`leave_group`], with its index
-/// advanced to at least `min_index`. Returns that index.
+/// If that member crashed, its journal must be beside it. The result is as after [`leave_group`], but its index
+/// is advanced to at least `min_index`. Returns that index.
 ///
 /// The store can bootstrap a group alone, or with others that were restored from the same backup. Their first election
 /// then waits for all of them.

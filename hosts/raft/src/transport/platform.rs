@@ -201,9 +201,14 @@ impl Platform for TokioPlatform {
     }
 
     fn unix_micros(&self) -> u64 {
-        let elapsed = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-        elapsed.as_micros().try_into().unwrap_or(0)
+        unix_micros()
     }
+}
+
+/// The microseconds since 1970 on the system's clock.
+pub(crate) fn unix_micros() -> u64 {
+    let elapsed = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    elapsed.as_micros().try_into().unwrap_or(0)
 }
 
 /// Both ends write small frames. Nagle's algorithm would hold the second one back for a delayed ACK, 40 ms.

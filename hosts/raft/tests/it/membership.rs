@@ -113,6 +113,9 @@ async fn recover_from_majority_loss() {
         let (_, found) = group.submit(Request::Lookup { id: lease(id) }).await;
         assert!(matches!(found, Response::Lookup(Some(_))), "{found:?}");
     }
+    // The index has skipped to the microseconds since 1970, above every token of the old group.
+    let (_, granted) = group.submit(grant(30)).await;
+    assert!(matches!(granted, Response::Granted { index, .. } if index.0 > 1 << 50), "{granted:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
