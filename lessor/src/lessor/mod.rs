@@ -406,6 +406,13 @@ impl Lessor {
         self.table.len()
     }
 
+    /// How many items all leases hold. The simulator budgets its checks by it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn item_count(&self) -> usize {
+        self.table.items()
+    }
+
     /// Whether there is no lease.
     #[must_use]
     pub fn is_empty(&self) -> bool {

@@ -275,21 +275,20 @@ impl Oracle {
         member: &Member,
     ) {
         let clock = clock.max(shows.min(self.model(id).latest));
-        let items = self.model(id).state.holders.len() + self.model(id).chunked_items;
+        let items = member.lessor().item_count();
         if member.lessor().len() > SPECIFIED_LEASES || items > SPECIFIED_ITEMS {
             self.model(id).specification = None;
         }
         self.check_specification(now, id, clock, |specification| specification.handled(member));
         let trusts_engine = self.trusts_engine;
-        let chunk = self.config.of(id).chunk_size.get() as usize;
         let model = self.model(id);
         model.unchecked += CHECKED_LEASES;
-        model.chunked_items = if member.is_applying() { model.chunked_items + chunk } else { 0 };
         if !trusts_engine && model.unchecked >= member.lessor().len() + model.item_cost {
             let keys = model.state.holders.keys().map(|item| item.key().len());
             model.unchecked = 0;
-            model.item_cost =
-                (keys.sum::<usize>() + ITEM_BYTES * model.chunked_items) / BYTES_PER_LEASE;
+            // The member has the items of a partly applied command before the model does.
+            let ahead = items.saturating_sub(model.state.holders.len());
+            model.item_cost = (keys.sum::<usize>() + ITEM_BYTES * ahead) / BYTES_PER_LEASE;
             member.check();
         }
         if let Some(recording) = &mut self.model(id).recording {

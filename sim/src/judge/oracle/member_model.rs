@@ -27,8 +27,6 @@ pub(super) struct MemberModel {
     pub(super) unchecked: usize,
     /// The cost that the member's items added to the last check, in leases.
     pub(super) item_cost: usize,
-    /// The most items that a partly applied command has added to the member, but not to this model.
-    pub(super) chunked_items: usize,
     /// Whether the current input is a timeout.
     pub(super) timer: bool,
     pub(super) inspected: Option<Inspected>,
