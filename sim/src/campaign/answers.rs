@@ -20,7 +20,7 @@ pub(crate) struct Answer {
     pub(crate) missed: BTreeSet<u64>,
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) unchecked: BTreeSet<u64>,
-    /// The seeds that met it although it could not have failed. Since 0.2.0 those are unchecked.
+    /// The seeds that met it although it could not have failed. Only stored campaigns have any; a run counts them as unchecked.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) doubtful: BTreeSet<u64>,
     /// The missed seeds in which the condition was false when the faults ended.

@@ -20,7 +20,7 @@ use super::output::{BAD_INPUT, print_error};
 use super::target::{Kind, Target};
 use crate::model::file;
 use crate::model::shell::quote_path;
-use crate::scenario::{MOST_BYTES, read_text};
+use crate::scenario::{MOST_BYTES, Script, read_text};
 
 #[derive(Args)]
 pub(crate) struct BundleArgs {
@@ -64,19 +64,11 @@ pub(crate) fn run(tool: &Tool, args: &BundleArgs) -> u8 {
         Ok(named) => named,
         Err(code) => return code,
     };
+    let (scenario, text) = with_text(tool, &args.what, scenario);
     print_error(&format!("replaying {}, seed {}", scenario.name, scenario.seed));
     let report = tool.testbed.run(&scenario, Job::Focus(&tool.testbed.run(&scenario, Job::Plain)));
     let explained = tool.testbed.run(&scenario, Job::Explain(&report));
     let about = About::of(tool, &report);
-    // Line numbers appear in the trace, so the file is copied verbatim.
-    let text = if as_seed(&args.what).is_some() {
-        None
-    } else if is_one(&args.what) {
-        read(&args.what).ok().map(|(_, text)| text)
-    } else {
-        read_text(&args.what).ok()
-    };
-    let text = text.unwrap_or_else(|| scenario.to_toml());
     let written = pack(&text, &report, &explained, &about).and_then(|bytes| match named {
         Some((path, target)) => target.write_bytes(&bytes).map(|()| path.to_owned()),
         None => {
@@ -102,6 +94,24 @@ pub(crate) fn run(tool: &Tool, args: &BundleArgs) -> u8 {
         quote_path(&path),
     ));
     0
+}
+
+/// The scenario to run, and the text to pack. Line numbers appear in the trace, so a file is copied verbatim.
+fn with_text(tool: &Tool, what: &Path, scenario: Script) -> (Script, String) {
+    let text = if as_seed(what).is_some() {
+        None
+    } else if tool.log.is_some() {
+        // The file's own text names another log.
+        let text = scenario.drawn().to_toml();
+        let moved = Script::from_toml(format!("{}.toml", scenario.name), &text);
+        return (moved.unwrap_or(scenario), text);
+    } else if is_one(what) {
+        read(what).ok().map(|(_, text)| text)
+    } else {
+        read_text(what).ok()
+    };
+    let text = text.unwrap_or_else(|| scenario.to_toml());
+    (scenario, text)
 }
 
 impl About {

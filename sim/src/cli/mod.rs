@@ -127,17 +127,9 @@ struct Called {
     debug_command: Option<String>,
     /// The arguments that must follow a seed to select the same scenario, such as `--log raft`.
     arguments: Vec<String>,
-    /// What must follow a file to select the same log.
-    log: String,
 }
 
 impl Called {
-    /// The quoted arguments that name a seed or a file.
-    fn source(&self, what: &Path) -> String {
-        input::as_seed(what)
-            .map_or_else(|| shell::quote_path(what) + &self.log, |seed| self.seed(seed))
-    }
-
     /// The arguments that name the scenario of a seed.
     fn seed(&self, seed: u64) -> String {
         [&[seed.to_string()], &*self.arguments].concat().join(" ")
@@ -159,9 +151,18 @@ impl Tool {
         let command = debug_command.clone().filter(|_| is_debug_build).unwrap_or(command);
         Self {
             testbed,
-            called: Called { command, debug_command, arguments, log: String::new() },
+            called: Called { command, debug_command, arguments },
             log: None,
             verbose: false,
+        }
+    }
+
+    /// The quoted arguments that name a seed or a file, on the same log.
+    fn source(&self, what: &Path) -> String {
+        match (input::as_seed(what), &self.log) {
+            (Some(seed), _) => self.called.seed(seed),
+            (None, Some(log)) => format!("{} --log {log}", shell::quote_path(what)),
+            (None, None) => shell::quote_path(what),
         }
     }
 
@@ -200,7 +201,6 @@ impl Tool {
             return Err(output::BAD_INPUT);
         }
         self.called.arguments = self.testbed.arguments().to_vec();
-        self.called.log = format!(" --log {name}");
         Ok(self)
     }
 

@@ -145,17 +145,15 @@ fn finish(
     // The findings must name the lines of the new file, which begin below its story.
     found.story = story(&again);
     let directory = default_directory().unwrap_or_else(|| "scenarios".into()).join("found");
-    let default = |suffix: &str| {
-        directory.join(format!("{}-{}{suffix}.toml", goal.to_lowercase(), scenario.name))
-    };
-    let label = named.as_ref().map_or_else(|| default(""), |(path, _)| path.to_path_buf());
+    let default = directory.join(format!("{}-{}.toml", goal.to_lowercase(), scenario.name));
+    let label = named.as_ref().map_or(&*default, |(path, _)| path);
     let parsed = Script::from_toml(label, &found.to_toml());
     let explained = tool.testbed.run(parsed.as_ref().unwrap_or(&found), Job::Explain(&again));
     found.story = story(&explained);
     let text = found.to_toml();
     let (output, target) = named.map_or_else(
         || {
-            let path = file::first_free(default, text.as_bytes());
+            let path = file::free(&default, text.as_bytes());
             (path.clone(), Target::File(path))
         },
         |(path, target)| (path.to_owned(), target),

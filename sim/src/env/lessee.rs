@@ -99,7 +99,7 @@ impl Lessee {
                 clock: Clock::new(EPOCH * (number + 1), rate_ppm),
                 rate_ppm,
                 until: herd.until,
-                timeout: herd.patience(),
+                timeout: herd.timeout(),
                 timeouts: 0,
                 action: Action::Grant,
                 target: Whom::Leader,
@@ -248,7 +248,7 @@ impl Lessee {
 
     /// The current response timeout.
     #[must_use]
-    pub(crate) fn patience(&self) -> Duration {
+    pub(crate) fn timeout(&self) -> Duration {
         let of_server = self.etcd.as_ref().map(|etcd| etcd.servers().request_timeout());
         of_server.unwrap_or(growing(self.timeout, self.timeouts))
     }
@@ -378,7 +378,7 @@ mod tests {
             renew_every: Some(Duration::from_secs(4)),
             until: None,
             items: 0,
-            patience: None,
+            timeout: None,
             keep_alive: false,
             drift_ppm: None,
             policy: crate::scenario::Policy::Plain,
@@ -414,12 +414,12 @@ mod tests {
         let now = Duration::from_secs(1);
         let waits = [4, 4, 4, 4, 8, 16].map(Duration::from_secs);
         for timeout in waits {
-            assert_eq!(client.patience(), timeout);
+            assert_eq!(client.timeout(), timeout);
             client.gave_up(now, A);
         }
         let renewed = Ok(Response::Renewed { ttl: Ttl::from_secs(12) });
         client.answered(now, now, Some((A, &renewed)));
-        assert_eq!(client.patience(), Duration::from_secs(4));
+        assert_eq!(client.timeout(), Duration::from_secs(4));
     }
 
     #[test]
@@ -434,7 +434,7 @@ mod tests {
             renew_every: None,
             until: None,
             items: 0,
-            patience: None,
+            timeout: None,
             keep_alive: false,
             drift_ppm: None,
             policy: crate::scenario::Policy::Plain,
@@ -442,7 +442,7 @@ mod tests {
         };
         for (ttl, timeout) in [(1, 1), (12, 4), (60, 5)] {
             herd.ttl = Ttl::from_secs(ttl);
-            assert_eq!(herd.patience(), Duration::from_secs(timeout), "{ttl}");
+            assert_eq!(herd.timeout(), Duration::from_secs(timeout), "{ttl}");
         }
     }
 }

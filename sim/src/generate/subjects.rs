@@ -152,7 +152,7 @@ impl Focus<'_> {
         let ttl = self.draw.span_ms(500, 1_500);
         let every = whole_millis(ttl * (85 + self.draw.below(25)) / 100);
         let timeout = self.draw.chance(60).then(|| self.draw.span_ms(50, 500));
-        self.herd(6, ttl, Some(every)).patience = timeout;
+        self.herd(6, ttl, Some(every)).timeout = timeout;
         for id in (7..19).filter_map(LeaseId::new) {
             let at = self.draw.moment(self.until - ttl);
             self.add(at, to_leader(Request::Grant { id: Some(id), ttl: ttl.into() }));
@@ -412,7 +412,7 @@ impl Focus<'_> {
             renew_every,
             until: Some(self.until),
             items: self.draw.below(2),
-            patience: None,
+            timeout: None,
             keep_alive: false,
             drift_ppm: None,
             policy: Policy::Plain,

@@ -20,14 +20,17 @@ pub(crate) fn replace(path: &Path, contents: &[u8]) -> io::Result<()> {
     Ok(file.persist(path).map(drop)?)
 }
 
-/// Writes a file whose name the user has not chosen, and returns its path. If another file has that name, this one gets
-/// a number, as in `name-2.zip`.
+/// Writes a file whose name the user has not chosen, and returns its path, which is [`free`].
 pub(crate) fn add(path: &Path, contents: &[u8]) -> io::Result<PathBuf> {
+    let path = free(path, contents);
+    replace(&path, contents).map(|()| path)
+}
+
+/// The path for these contents. If another file has that name, it gets a number, as in `name-2.zip`.
+pub(crate) fn free(path: &Path, contents: &[u8]) -> PathBuf {
     let stem = path.file_stem().unwrap_or_default().display();
     let extension = path.extension().unwrap_or_default().display();
-    let name = |suffix: &str| path.with_file_name(format!("{stem}{suffix}.{extension}"));
-    let path = first_free(name, contents);
-    replace(&path, contents).map(|()| path)
+    first_free(|suffix| path.with_file_name(format!("{stem}{suffix}.{extension}")), contents)
 }
 
 /// The first path that does not exist or has these contents. `path` gets the suffixes "", "-2", "-3" and so on.

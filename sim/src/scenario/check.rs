@@ -23,7 +23,7 @@ use super::span::Span;
 use super::variables::is_member;
 use super::{
     AnswerKind, Environment, Fault, Instruction, PartName, SCHEMA, ScenarioError, Script,
-    ScriptStep, notation, spelling, step, upgrade, work,
+    ScriptStep, notation, spelling, step, upgrade,
 };
 
 use self::surroundings::{check_intervals, delays, disks, network};
@@ -36,7 +36,7 @@ pub(super) fn parse(
     text: &str,
     environment: &Environment,
 ) -> Result<Script, ScenarioError> {
-    let Parsed { mut script, ranges, omitted, ending_line, herd_line } =
+    let Parsed { mut script, ranges, omitted, ending_line } =
         parse_with(path, text, environment, &mut |it| it.least)?;
     if !ranges.is_empty() || omitted.any {
         let highest = parse_with(path, text, environment, &mut |it| it.most)?.script;
@@ -53,7 +53,6 @@ pub(super) fn parse(
         );
     }
     changes_of_the_group(&script)
-        .and_then(|()| work::check(&script, herd_line))
         .and_then(|()| notation::check_names(&script, ending_line))
         .map_err(|(line, message)| ScenarioError::Invalid {
             path: path.to_owned(),
@@ -69,7 +68,6 @@ pub(super) struct Parsed {
     ranges: Vec<ranges::Range>,
     omitted: Omitted,
     ending_line: usize,
-    herd_line: usize,
 }
 
 pub(super) fn parse_with(
@@ -110,7 +108,6 @@ pub(super) fn parse_with(
     let file = File::deserialize(toml::Deserializer::from(document)).map_err(syntax)?;
     let ending_line =
         file.ending.as_ref().and_then(|it| it.core.first()).map_or(0, |it| line(it.span().start));
-    let herd_line = file.herd.first().map_or(1, |it| line(it.span().start));
     let checker = Checker::new(&file).map_err(diagnostic)?;
     let log_line = file.log.as_ref().map_or(1, |it| line(it.span().start));
     let log = checker.log(file.log).map_err(diagnostic)?;
@@ -188,7 +185,7 @@ pub(super) fn parse_with(
     }
     let filled = scenario.fill_times(&omitted, environment, choose);
     filled.map_err(|message| invalid(line(file.duration.span().start), message))?;
-    Ok(Parsed { script: scenario, ranges, omitted, ending_line, herd_line })
+    Ok(Parsed { script: scenario, ranges, omitted, ending_line })
 }
 
 /// Refuses the first fault that is impossible on this log. Each comes with its location.
@@ -333,18 +330,18 @@ impl Checker {
     }
 
     fn ask(&self, ask: Ask) -> Result<Instruction, Diagnostic> {
-        let (request, member, lessee, answer, patience): RequestParts = match ask {
+        let (request, member, lessee, answer, timeout): RequestParts = match ask {
             Ask::Grant(grant) => {
                 let ttl = requested_ttl(&grant.ttl, grant.answer)?;
                 let id = grant.lease.as_ref().map(lease).transpose()?;
                 let request = Request::Grant { id, ttl };
-                (request, grant.member, grant.lessee, grant.answer, grant.patience)
+                (request, grant.member, grant.lessee, grant.answer, grant.timeout)
             }
             Ask::GrantOnce(grant) => {
                 let request = RequestId((*grant.request.get_ref()).into());
                 let ttl = requested_ttl(&grant.ttl, grant.answer)?;
                 let request = Request::GrantOnce { request, ttl };
-                (request, grant.member, grant.lessee, grant.answer, grant.patience)
+                (request, grant.member, grant.lessee, grant.answer, grant.timeout)
             }
             Ask::Revoke(of) => of_lease(of, |id| Request::Revoke { id })?,
             Ask::Renew(of) => of_lease(of, |id| Request::Renew { id })?,
@@ -354,7 +351,7 @@ impl Checker {
                 let after = of.after.as_deref().map(Item::from);
                 let request =
                     Request::Items { id: lease(&of.lease)?, after, limit: of.limit as usize };
-                (request, of.member, of.lessee, of.answer, of.patience)
+                (request, of.member, of.lessee, of.answer, of.timeout)
             }
             Ask::Attach(of) => of_items(of, |id, items| Request::Attach { id, items })?,
             Ask::Detach(of) => of_items(of, |id, items| Request::Detach { id, items })?,
@@ -362,31 +359,25 @@ impl Checker {
             Ask::Leases(of) => {
                 let after = of.after.as_ref().map(|id| after(id, of.order)).transpose()?;
                 let request = Request::Leases { order: of.order, after, limit: of.limit as usize };
-                (request, of.member, of.lessee, of.answer, of.patience)
+                (request, of.member, of.lessee, of.answer, of.timeout)
             }
             Ask::LeaseOf(of) => {
                 let request = Request::LeaseOf { item: of.item.as_str().into() };
-                (request, of.member, of.lessee, of.answer, of.patience)
+                (request, of.member, of.lessee, of.answer, of.timeout)
             }
             Ask::Host(of) => {
                 let lease = of.lease.as_ref().map(lease).transpose()?;
                 let items = items(&of.items);
                 let payload = of.payload.into_bytes();
                 let request = Request::Host(HostCommand { lease, items, payload });
-                (request, of.member, of.lessee, of.answer, of.patience)
+                (request, of.member, of.lessee, of.answer, of.timeout)
             }
             Ask::Promote(of) => (Request::Promote, of.member, None, of.answer, None),
             Ask::Demote(of) => (Request::Demote, of.member, None, of.answer, None),
         };
         let member = member.map(|member| self.member(&member)).transpose()?;
-        let patience = patience.map(|span| positive("timeout", &span)).transpose()?;
-        Ok(Instruction::Request {
-            request,
-            member,
-            client: lessee,
-            expected: answer,
-            timeout: patience,
-        })
+        let timeout = timeout.map(|span| positive("timeout", &span)).transpose()?;
+        Ok(Instruction::Request { request, member, client: lessee, expected: answer, timeout })
     }
 
     pub(super) fn member(&self, member: &Spanned<i64>) -> Result<MemberId, Diagnostic> {
@@ -420,7 +411,7 @@ fn of_lease(
     of: file::OfLease,
     request: fn(LeaseId) -> Request,
 ) -> Result<RequestParts, Diagnostic> {
-    Ok((request(lease(&of.lease)?), of.member, of.lessee, of.answer, of.patience))
+    Ok((request(lease(&of.lease)?), of.member, of.lessee, of.answer, of.timeout))
 }
 
 fn of_items(
@@ -428,7 +419,7 @@ fn of_items(
     request: fn(LeaseId, Vec<Item>) -> Request,
 ) -> Result<RequestParts, Diagnostic> {
     let request = request(lease(&of.lease)?, items(&of.items));
-    Ok((request, of.member, of.lessee, of.answer, of.patience))
+    Ok((request, of.member, of.lessee, of.answer, of.timeout))
 }
 
 /// The last lease of the previous page, of which only the id matters.

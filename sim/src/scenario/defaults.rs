@@ -247,6 +247,7 @@ pub(super) fn third(ttl: Duration) -> Duration {
     whole_millis(ttl / 3)
 }
 
+/// Truncates a time, because a file holds no finer one, and a saved scenario must replay exactly as its seed ran.
 pub(crate) fn whole_millis(time: Duration) -> Duration {
     Duration::new(time.as_secs(), time.subsec_millis() * 1_000_000)
 }

@@ -194,8 +194,8 @@ macro_rules! requests {
             pub(super) member: Option<Spanned<i64>>,
             pub(super) lessee: Option<String>,
             pub(super) answer: Option<super::AnswerKind>,
-            #[serde(rename = "timeout", alias = "patience")]
-            pub(super) patience: Option<Spanned<Span>>,
+            #[serde(alias = "patience")]
+            pub(super) timeout: Option<Spanned<Span>>,
         }
     )*};
 }
@@ -230,8 +230,8 @@ pub(super) struct Herd {
     pub(super) renew_every: Option<Spanned<Span>>,
     pub(super) until: Option<Spanned<Span>>,
     pub(super) items: Option<u32>,
-    #[serde(rename = "timeout", alias = "patience")]
-    pub(super) patience: Option<Spanned<Span>>,
+    #[serde(alias = "patience")]
+    pub(super) timeout: Option<Spanned<Span>>,
     pub(super) keep_alive: Option<bool>,
     pub(super) drift_ppm: Option<Spanned<i32>>,
     pub(super) client: Option<Spanned<Client>>,

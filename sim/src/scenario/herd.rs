@@ -25,9 +25,9 @@ pub(crate) struct Herd {
     pub(crate) until: Option<Duration>,
     /// The number of items that each client attaches.
     pub(crate) items: u32,
-    /// The request timeout, after which a client tries another member. See [`Herd::patience`] for
+    /// The request timeout, after which a client tries another member. See [`Herd::timeout`] for
     /// the default.
-    pub(crate) patience: Option<Duration>,
+    pub(crate) timeout: Option<Duration>,
     /// Whether each client uses the engine's keep-alive guard instead of sending renews itself.
     pub(crate) keep_alive: bool,
     /// The drift of the guards' clocks in parts per million; by default that of all clients.
@@ -62,9 +62,9 @@ impl Herd {
 
     /// The request timeout. The default is a third of the TTL, so that a client can try two more
     /// members before its lease expires, clamped to between 1 s, which the log may need, and 5 s.
-    pub(crate) fn patience(&self) -> Duration {
+    pub(crate) fn timeout(&self) -> Duration {
         let third = self.ttl.as_duration() / 3;
-        self.patience.unwrap_or(third.clamp(Duration::from_secs(1), Duration::from_secs(5)))
+        self.timeout.unwrap_or(third.clamp(Duration::from_secs(1), Duration::from_secs(5)))
     }
 
     /// The time between a client's renews, or a third of its TTL if it sends none.

@@ -14,8 +14,8 @@ const KEY_BYTES: f64 = 256.0;
 const CHECKPOINT: f64 = 10.0;
 const NEW_STORE: f64 = 1_000.0;
 
-/// Refuses a scenario whose most laborious draw exceeds the budget. The error has the line of the largest part.
-pub(super) fn check(lowest: &Script, herd_line: usize) -> Result<(), (usize, String)> {
+/// Refuses a scenario whose most laborious draw exceeds the budget. The error names the largest part.
+pub(crate) fn check(lowest: &Script) -> Result<(), String> {
     let highest = lowest.highest();
     let min_ttl = lowest.config.slowest().min_ttl.as_duration();
     let interval = lowest.config.all.checkpoint_interval;
@@ -32,27 +32,22 @@ pub(super) fn check(lowest: &Script, herd_line: usize) -> Result<(), (usize, Str
         let checkpoints = if is_checkpointed { rounds(life, interval) } else { 0.0 };
         let of_lease = STORED * (1.0 + items) + renews * (1.0 + writes) + CHECKPOINT * checkpoints;
         let work = f64::from(herd.leases) * of_lease;
-        (
-            work,
-            herd_line,
-            format!("the `leases`, `items` or renews of {}", herd.name.escape_debug()),
-        )
+        (work, format!("the `leases`, `items` or renews of {}", herd.name.escape_debug()))
     });
     let latest = highest.steps_by_position();
     let steps = lowest.steps.iter().filter_map(|step| {
         let left = highest.duration.saturating_sub(step.at);
-        let time = latest[&step.position].length().map_or(left, |length| length.min(left));
-        Some((of_step(step, time)?, step.line, format!("the rounds of `{}`", step.action.name())))
+        let longest = step.position.and(latest.get(&step.position).copied()).unwrap_or(step);
+        let time = longest.length().map_or(left, |length| length.min(left));
+        let work = of_step(step, time)?;
+        Some((work, format!("the rounds of `{}` in line {}", step.action.name(), step.line)))
     });
     let parts = Vec::from_iter(herds.chain(steps));
-    let total: f64 = parts.iter().map(|(work, ..)| work).sum();
+    let total: f64 = parts.iter().map(|(work, _)| work).sum();
     match parts.into_iter().max_by(|one, other| one.0.total_cmp(&other.0)) {
-        Some((_, line, largest)) if total > BUDGET => Err((
-            line,
-            format!(
-                "a run would be as much work as {total:.0} renews, but the limit is {BUDGET}; reduce {largest}, or the \
-                 `duration`"
-            ),
+        Some((_, largest)) if total > BUDGET => Err(format!(
+            "a run would be as much work as {total:.0} renews, but the limit is {BUDGET}; reduce {largest}, or the \
+             `duration`"
         )),
         _ => Ok(()),
     }

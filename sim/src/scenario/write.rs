@@ -219,20 +219,14 @@ pub(super) fn member(member: MemberId, variables: &Variables) -> String {
 
 fn instruction(action: &Instruction) -> String {
     match action {
-        Instruction::Request {
-            request,
-            member,
-            client: lessee,
-            expected: answer,
-            timeout: patience,
-        } => {
+        Instruction::Request { request, member, client: lessee, expected: answer, timeout } => {
             let name = text::name_of_request(request);
             let fields = self::request(request);
             let lessee = lessee.as_deref().map(quoted);
             let answer = answer.map(AnswerKind::word).map(quoted);
-            let patience = patience.map(self::span);
+            let timeout = timeout.map(self::span);
             let fields = fields.maybe("member", *member).maybe("lessee", lessee);
-            let fields = fields.maybe("answer", answer).maybe("timeout", patience);
+            let fields = fields.maybe("answer", answer).maybe("timeout", timeout);
             format!("{name} = {}", fields.inline())
         }
         Instruction::Fault(fault) => self::fault(fault),
@@ -295,7 +289,7 @@ fn herd(herd: &Herd) -> Fields {
         .maybe("renew_every", herd.renew_every.map(self::span))
         .maybe("until", herd.until.map(self::span))
         .field_unless("items", herd.items, &1)
-        .maybe("timeout", herd.patience.map(self::span))
+        .maybe("timeout", herd.timeout.map(self::span))
         .field_unless("keep_alive", herd.keep_alive, &false)
         .maybe("drift_ppm", herd.drift_ppm)
         .maybe("endpoints", herd.has_one_endpoint.then_some(1));

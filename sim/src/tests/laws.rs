@@ -1,4 +1,4 @@
-//! PropertyDef tests of scenario files: they round-trip, and any input either parses or gives a one-line error with a line
+//! Property tests of scenario files: they round-trip, and any input either parses or gives a one-line error with a line
 //! number.
 //!
 //! As in `lessor`, each law runs against the real implementation and against broken ones, with fixed seeds.

@@ -196,7 +196,7 @@ impl World {
                 let client = self.herds.client_mut(number);
                 let elsewhere = answer.is_ok() && matches!(client.whom(), Whom::After(_));
                 let next = if is_silent {
-                    client.gave_up(sent + client.patience(), member)
+                    client.gave_up(sent + client.timeout(), member)
                 } else {
                     client.answered(self.run.now(), sent, Some((member, answer)))
                 };
@@ -353,7 +353,7 @@ impl World {
     fn timeout_of(&self, caller: Caller) -> Option<Duration> {
         match caller {
             Caller::Step(step) => self.steps.timeout(step),
-            Caller::Herd(number) => Some(self.herds.client(number).patience()),
+            Caller::Herd(number) => Some(self.herds.client(number).timeout()),
             Caller::Client(..) | Caller::Probe(_) | Caller::ReadBack => Some(self.client_timeout()),
             // This timeout is only for messages that a fault has dropped, so it exceeds the member's request timeout.
             Caller::Server(..) => Some(

@@ -63,7 +63,7 @@ impl World {
     /// Lets a loop wait for a machine without power, until its call times out.
     pub(super) fn await_silent(&mut self, number: usize, member: MemberId, request: &Request) {
         let client = self.herds.client_mut(number);
-        let next = client.gave_up(self.run.now() + client.patience(), member);
+        let next = client.gave_up(self.run.now() + client.timeout(), member);
         self.note_connection(number, Some(member), request, "unacknowledged");
         self.plan_herd_client(number, next.at);
     }

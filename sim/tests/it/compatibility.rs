@@ -53,10 +53,14 @@ fn scenarios_load() {
     ] {
         let text = release.text(name);
         assert_same_scenario(&release.sim(&["replay", name, "--scenario"]), &text);
-        let report = Testbed::new().replay(&Script::from_toml(name, &text).unwrap());
-        // The lock in the file of holders has no rival for a while.
-        let is_understood = report.without_effect.iter().all(|it| it.contains("add a rival"));
-        assert!(is_understood && report.unmet.is_empty() && report.violations.is_empty(), "{name}");
+        // The lock in the file of holders never has the three contenders that its bound of two asks about.
+        let is_vacuous = name == "scenario-holders.toml";
+        let summary = release.run(&["fuzz", name, "--seeds", "2"], if is_vacuous { 6 } else { 0 });
+        assert_eq!(
+            summary.matches("was met in 2 of 2").count() + usize::from(is_vacuous),
+            text.matches("[[expect]]").count(),
+            "{summary}"
+        );
     }
 }
 
@@ -72,7 +76,11 @@ fn each_schema_keeps_its_keys_and_its_run() {
         let new = Script::from_toml(&path, &old.to_toml()).unwrap();
         let [old, new] = [old, new].map(|script| Testbed::new().replay(&script));
         assert!(old.violations.is_empty(), "{path:?}: {:?}", Vec::from_iter(old.findings()));
-        assert_eq!(old.trace.hash(), new.trace.hash(), "{path:?}");
+        assert_eq!(
+            (old.verdict(), old.trace.hash()),
+            (new.verdict(), new.trace.hash()),
+            "{path:?}"
+        );
     }
 }
 

@@ -4,6 +4,7 @@ use std::fs;
 use std::io::{BufRead as _, BufReader};
 use std::process::{Command, Stdio};
 
+use lessor_sim::host::Testbed;
 use lessor_sim::scenario::Script;
 
 use crate::file_campaign::Directory;
@@ -137,6 +138,15 @@ fn large_bundle_is_read_whole() {
 }
 
 #[test]
+fn bundle_keeps_the_selected_log() {
+    let here = Directory::with(&[("q.toml", &missed(2))]);
+    for log in ["modelled", "raft"] {
+        here.sim(&format!("bundle q.toml --log {log} -o {log}.zip"), 0);
+        assert!(here.sim(&format!("replay {log}.zip"), 1).contains("the same run"), "{log}");
+    }
+}
+
+#[test]
 fn large_foreign_file_is_refused_unread() {
     let here = Directory::with(&[]);
     for (command, name) in
@@ -208,7 +218,7 @@ fn mistake_names_its_cause() {
 
 #[test]
 fn work_past_the_budget_is_refused() {
-    let load = |body: &str| Script::from_toml("x", &format!("schema = 11\n{body}"));
+    let file = |body: &str| format!("schema = 11\n{body}");
     for body in [
         "herd = [{ leases = 1000000, ttl = '10s', items = 1000000 }]",
         "herd = [{ leases = 1000000, ttl = '1d' }]",
@@ -216,9 +226,12 @@ fn work_past_the_budget_is_refused() {
         "duration = '30d'\nherd = [{ leases = 1, ttl = '10s', renew_every = '1ms..1h' }]",
         "duration = '30d'\nstep = [{ flap = { member = 1, down = '1ms', up = '1ms' } }]",
     ] {
-        let error = load(body).unwrap_err().to_string();
+        let here = Directory::with(&[("x.toml", &file(body))]);
+        let error = here.sim("run x.toml", 2);
         assert!(error.contains("the limit is 100000000; reduce"), "{error}");
+        assert!(here.sim("replay x.toml --scenario", 0).contains("schema = 11"));
     }
+    let load = |body| Testbed::new().validate(&Script::from_toml("x", &file(body)).unwrap());
     load("herd = [{ leases = 1000000, ttl = '30s', client = 'etcd' }]").unwrap();
     load("herd = [{ leases = 1000, ttl = '1d', client = 'etcd' }]").unwrap();
     load("duration = '30d'\nherd = [{ leases = 1, ttl = '10s', renew_every = '3s' }]").unwrap();

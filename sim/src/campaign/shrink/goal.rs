@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::campaign::fingerprint::{EXPECTATION, fails_like};
 use crate::host::{Job, Options, Testbed};
-use crate::record::fulfilment::Miss;
+use crate::record::fulfilment::{Fulfilment, Miss};
 use crate::record::report::Report;
 use crate::scenario::{Herd, Instruction, Script, ScriptStep};
 
@@ -80,7 +80,7 @@ impl<'a> Goal<'a> {
             if let Instruction::Request { timeout, .. } = step.action { timeout } else { None }
         };
         let client =
-            |it: &Herd| (it.renew_every, it.until, it.patience, it.keep_alive, it.drift_ppm);
+            |it: &Herd| (it.renew_every, it.until, it.timeout, it.keep_alive, it.drift_ppm);
         let has_client = |herd: &Herd| {
             original.herds.iter().any(|it| it.name == herd.name && client(it) == client(herd))
         };
@@ -109,14 +109,16 @@ impl<'a> Goal<'a> {
         }
         let report = replay(testbed, candidate, cancelled);
         let keeps_question = |first: &Miss| {
-            let mut missed = report.trace.fulfilment.missed.iter();
-            missed.any(|it| {
-                it.id == first.id
-                    && it.has_subject >= first.has_subject
-                    && report.without_effect.len() <= original.without_effect.len()
-                    && it.service.is_as_good_as(first.service)
-                    && it.contenders.is_superset(&first.contenders)
-            })
+            let Fulfilment { missed, effective, .. } = &report.trace.fulfilment;
+            let mut positions = candidate.steps.iter().filter_map(|step| step.position);
+            let was_effective = |position| original.trace.fulfilment.effective.contains(&position);
+            positions.all(|it| effective.contains(&it) || !was_effective(it))
+                && missed.iter().any(|it| {
+                    it.id == first.id
+                        && it.has_subject >= first.has_subject
+                        && it.service.is_as_good_as(first.service)
+                        && it.contenders.is_superset(&first.contenders)
+                })
         };
         fails_like(&report, fingerprint, original)
             && self.miss().is_none_or(keeps_question)

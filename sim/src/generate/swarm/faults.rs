@@ -498,7 +498,7 @@ pub(in crate::generate) fn refuse_deletions(
         renew_every: None,
         until: None,
         items: 1 + draw.below(3),
-        patience: None,
+        timeout: None,
         keep_alive: false,
         drift_ppm: None,
         policy: Policy::Plain,

@@ -41,7 +41,7 @@ pub(super) fn rotate_leaders(draw: &mut Draw, scenario: &mut Script) {
         renew_every: None,
         until: None,
         items: 0,
-        patience: None,
+        timeout: None,
         keep_alive: false,
         drift_ppm: None,
         policy: Policy::Plain,

@@ -390,7 +390,7 @@ pub(in crate::generate) fn watched(draw: &mut Draw, scenario: &mut Script, until
         renew_every: None,
         until: None,
         items: 0,
-        patience: None,
+        timeout: None,
         keep_alive: false,
         drift_ppm: None,
         policy: Policy::Plain,
@@ -421,16 +421,16 @@ pub(in crate::generate) fn timeouts(draw: &mut Draw, scenario: &mut Script) {
             (2, Some(draw.span_ms(200, 8_000))),
             (1, Some(Duration::from_secs(3_600))),
         ];
-        herd.patience = draw.weighted(&own);
+        herd.timeout = draw.weighted(&own);
     }
     let share = draw.weighted(&[(5, 0_u32), (3, 30), (2, 100)]);
     for step in &mut scenario.steps {
-        let Instruction::Request { request, timeout: patience, .. } = &mut step.action else {
+        let Instruction::Request { request, timeout, .. } = &mut step.action else {
             continue;
         };
         let of_handle = matches!(request, Request::Promote | Request::Demote);
         if !of_handle && draw.chance(share) {
-            *patience = Some(draw.span_ms(500, 8_000));
+            *timeout = Some(draw.span_ms(500, 8_000));
         }
     }
 }
@@ -524,7 +524,7 @@ pub(in crate::generate) fn herds(draw: &mut Draw, until: Duration) -> Vec<Herd> 
             renew_every: renews.then_some(every),
             until: leave,
             items: draw.below(3),
-            patience: None,
+            timeout: None,
             keep_alive: false,
             drift_ppm: None,
             policy: Policy::Plain,

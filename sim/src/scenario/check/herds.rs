@@ -113,7 +113,7 @@ impl Checker {
                 .transpose()?,
             until: herd.until.map(|until| self.moment("until", &until)).transpose()?,
             items: herd.items.unwrap_or(1),
-            patience: herd.patience.map(|span| positive("timeout", &span)).transpose()?,
+            timeout: herd.timeout.map(|span| positive("timeout", &span)).transpose()?,
             keep_alive,
             drift_ppm: herd.drift_ppm.map(|ppm| rate("drift_ppm", &ppm)).transpose()?,
             policy,
@@ -128,7 +128,7 @@ fn policy(herd: &file::Herd) -> Result<Policy, Diagnostic> {
         let others = [
             ("renew_every", herd.renew_every.is_some()),
             ("keep_alive", herd.keep_alive == Some(true)),
-            ("timeout", herd.patience.is_some()),
+            ("timeout", herd.timeout.is_some()),
             ("writes", writes.is_some()),
         ];
         if let Some((key, _)) = others.iter().find(|(_, is_set)| *is_set) {

@@ -79,3 +79,16 @@ fn crash_strikes_during_the_commit() {
     let commit = line(&report, "flushes what it has deferred up to #6");
     assert_eq!((crash.at.as_millis(), crash.member), (commit.at.as_millis(), commit.member));
 }
+
+#[test]
+fn split_vote_is_shown() {
+    let text = short(
+        "network = { latency = '20ms', jitter = '20ms' }\nduration = '6s'\n\
+         step = [{ at = '1s', crash = { member = 'leader' } }]",
+    );
+    let splits = Vec::from_iter((0..30).map(|seed| {
+        let report = clean(&text, seed);
+        report.trace.lines().iter().any(|it| it.words.starts_with("split vote in term"))
+    }));
+    assert!(splits.contains(&true) && splits.contains(&false), "{splits:?}");
+}
