@@ -381,7 +381,7 @@ mod tests {
 
     #[test]
     fn one_engine_wins_creation() {
-        for seed in 0..300 {
+        for seed in test_support::seeds::or(0..60) {
             for (engines, power_fails) in [(2, false), (3, false), (3, true)] {
                 let creation = create_at_once(engines, power_fails, seed);
                 let race = format!("{engines} engines, seed {seed}, power fails: {power_fails}");

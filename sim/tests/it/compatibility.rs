@@ -14,6 +14,7 @@ use lessor::recording::{Reader, Record};
 use lessor_sim::host::Testbed;
 use lessor_sim::record::lanes::{View, lanes};
 use lessor_sim::record::picture::picture;
+use lessor_sim::record::report::Verdict;
 use lessor_sim::scenario::{SCHEMA, Script};
 use serde_json::{Value, json};
 
@@ -64,10 +65,13 @@ fn scenarios_load() {
     }
 }
 
-/// Each fixture has the features that its schema added.
+/// Each fixture has the features that its schema added, so several have idle steps or miss an expectation.
 #[test]
 fn each_schema_keeps_its_keys_and_its_run() {
-    for schema in 1..=SCHEMA {
+    use Verdict::{Clean, Safety, Vacuous};
+    let verdicts: [_; SCHEMA as usize] =
+        [Clean, Clean, Clean, Vacuous, Vacuous, Safety, Vacuous, Safety, Safety, Safety, Clean];
+    for (schema, verdict) in (1..).zip(verdicts) {
         let path = Release("").fixture(&format!("scenario-{schema}.toml"));
         let text = fs::read_to_string(&path).unwrap();
         assert!(text.contains(&format!("schema = {schema}\n")), "{path:?}");
@@ -76,11 +80,7 @@ fn each_schema_keeps_its_keys_and_its_run() {
         let new = Script::from_toml(&path, &old.to_toml()).unwrap();
         let [old, new] = [old, new].map(|script| Testbed::new().replay(&script));
         assert!(old.violations.is_empty(), "{path:?}: {:?}", Vec::from_iter(old.findings()));
-        assert_eq!(
-            (old.verdict(), old.trace.hash()),
-            (new.verdict(), new.trace.hash()),
-            "{path:?}"
-        );
+        assert_eq!((old.verdict(), old.trace.hash()), (verdict, new.trace.hash()), "{path:?}");
     }
 }
 

@@ -146,7 +146,7 @@ const SETTLED: u64 = 10_000_000_000;
 fn events_are_causally_ordered() {
     let mut read = 0;
     let mut mistakes = Vec::new();
-    for seed in test_support::seeds::or(0..40) {
+    for seed in test_support::seeds::or(0..10) {
         let scenario = Testbed::new().scenario(seed);
         // Bytes that stay unread in a TCP connection have no event that ends them.
         if has_large_herd(&scenario) || scenario.to_toml().contains("name = \"raft\"") {

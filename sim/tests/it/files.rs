@@ -139,7 +139,7 @@ fn large_bundle_is_read_whole() {
 
 #[test]
 fn bundle_keeps_the_selected_log() {
-    let here = Directory::with(&[("q.toml", &missed(2))]);
+    let here = Directory::with(&[("q.toml", &missed(2).replace("log.name = 'local'\n", ""))]);
     for log in ["modelled", "raft"] {
         here.sim(&format!("bundle q.toml --log {log} -o {log}.zip"), 0);
         assert!(here.sim(&format!("replay {log}.zip"), 1).contains("the same run"), "{log}");

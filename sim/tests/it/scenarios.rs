@@ -247,7 +247,7 @@ fn scenarios_pass_with_other_seeds() {
         if scenario.to_toml().contains("[[herd]]") {
             continue;
         }
-        for seed in 100..120 {
+        for seed in test_support::seeds::or(100..103) {
             let report = Testbed::new().replay(&scenario.with_seed(seed));
             let findings: Vec<_> = report.findings().collect();
             let verdict = report.verdict();

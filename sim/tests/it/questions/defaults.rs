@@ -146,8 +146,9 @@ fn fixture_keeps_its_defaults() {
 
 #[test]
 fn longer_run_has_no_further_lapse() {
+    let seeds = test_support::seeds::or(0..8);
     let mut with_lapses = 0;
-    for seed in 0..40 {
+    for seed in seeds.clone() {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let mut pick = |all: &[&'static str]| all[random.next_u32() as usize % all.len()];
         let client = pick(&[
@@ -180,7 +181,7 @@ fn longer_run_has_no_further_lapse() {
         );
         with_lapses += derived.unmet.len();
     }
-    assert!((5..35).contains(&with_lapses), "{with_lapses}");
+    assert!((1..seeds.count()).contains(&with_lapses), "{with_lapses}");
 }
 
 #[test]

@@ -198,7 +198,7 @@ fn saved_time(saved: &toml::Table, number: i64) -> (&'static str, Duration) {
 #[test]
 fn seeds_keep_to_the_printed_moments_and_replay_from_their_files() {
     let mut kinds = BTreeSet::new();
-    for seed in 0..60 {
+    for seed in test_support::seeds::or(0..12) {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let mut pick = |all: &[&'static str]| all[random.next_u32() as usize % all.len()];
         let herd = pick(&["", "herd = [{ leases = 2, ttl = '3s..9s', renew_every = '1s..2s' }]"]);

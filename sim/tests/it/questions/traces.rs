@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use lessor_sim::host::{Options, Testbed};
 use lessor_sim::record::trace::{Focus, Line};
+use lessor_sim::scenario::Script;
 
-use super::{Directory, clean, line, short};
+use super::{Directory, clean, line, shipped, short};
 
 const CRASH: &str = "step = [{ at = '1s', grant = { lease = 7, ttl = '10s' } },\n\
     { at = '3s', crash = { member = 'leader', for = '1s' } }]";
@@ -82,13 +83,10 @@ fn crash_strikes_during_the_commit() {
 
 #[test]
 fn split_vote_is_shown() {
-    let text = short(
-        "network = { latency = '20ms', jitter = '20ms' }\nduration = '6s'\n\
-         step = [{ at = '1s', crash = { member = 'leader' } }]",
-    );
-    let splits = Vec::from_iter((0..30).map(|seed| {
-        let report = clean(&text, seed);
+    let has_split = |text: &str| {
+        let report = Testbed::new().replay(&Script::from_toml("x", text).unwrap());
         report.trace.lines().iter().any(|it| it.words.starts_with("split vote in term"))
-    }));
-    assert!(splits.contains(&true) && splits.contains(&false), "{splits:?}");
+    };
+    assert!(has_split(&shipped("found/split-vote-after-slow-saves")));
+    assert!(!has_split(&short(CRASH)));
 }

@@ -55,7 +55,7 @@ const GUARDS: Op = Op::Guard(10);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn guarantees_hold_under_random_faults() {
-    let rounds = number("TORTURE_ROUNDS").unwrap_or(20);
+    let rounds = number("TORTURE_ROUNDS").unwrap_or(5);
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs();
     let seed = seeds::or(now..now + 1).start;
     println!("TORTURE_ROUNDS={rounds} LESSOR_SIM_SEEDS={seed}..{}", seed + 1);

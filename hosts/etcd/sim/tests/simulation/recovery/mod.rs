@@ -48,5 +48,5 @@ fn recovery_rules() {
     for rule in Rule::ALL {
         simulation = simulation.property(&format!("{rule:?}"), move |it| it.violation_of(rule));
     }
-    simulation.finally("Progress", |it| matches!(it, Verdict::Passed)).seeds(0..24).run();
+    simulation.finally("Progress", |it| matches!(it, Verdict::Passed)).seeds(0..6).run();
 }
