@@ -69,8 +69,9 @@ fn scenarios_load() {
 #[test]
 fn each_schema_keeps_its_keys_and_its_run() {
     use Verdict::{Clean, Safety, Vacuous};
-    let verdicts: [_; SCHEMA as usize] =
+    let verdicts =
         [Clean, Clean, Clean, Vacuous, Vacuous, Safety, Vacuous, Safety, Safety, Safety, Clean];
+    assert_eq!(verdicts.len() as u64, SCHEMA);
     for (schema, verdict) in (1..).zip(verdicts) {
         let path = Release("").fixture(&format!("scenario-{schema}.toml"));
         let text = fs::read_to_string(&path).unwrap();

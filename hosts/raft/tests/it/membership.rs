@@ -113,9 +113,31 @@ async fn recover_from_majority_loss() {
         let (_, found) = group.submit(Request::Lookup { id: lease(id) }).await;
         assert!(matches!(found, Response::Lookup(Some(_))), "{found:?}");
     }
-    // The index has skipped to the microseconds since 1970, above every token of the old group.
-    let (_, granted) = group.submit(grant(30)).await;
-    assert!(matches!(granted, Response::Granted { index, .. } if index.0 > 1 << 50), "{granted:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tokens_rise_after_a_lagging_member_leaves() {
+    // An attach can be repeated after a timeout, and its index is a fencing token.
+    let token = async |group: &Group, id| {
+        group.submit(grant(id)).await;
+        let attach = Request::Attach { id: lease(id), items: vec!["a".into()] };
+        let (_, Response::Applied { index }) = group.submit(attach).await else { panic!() };
+        index
+    };
+    let mut group = Group::bootstrap(3).await;
+    token(&group, 1).await;
+    group.kill(1).await;
+    for id in 2..20 {
+        token(&group, id).await;
+    }
+    let last = token(&group, 20).await;
+    for member in 2..=3 {
+        group.kill(member).await;
+    }
+    lessor_raft::leave_group(group.store(1), |store| store).unwrap();
+    group.addresses.truncate(1);
+    group.open(1).await.unwrap();
+    assert!(token(&group, 21).await > last);
 }
 
 #[tokio::test(flavor = "multi_thread")]
