@@ -8,6 +8,7 @@ use lessor_raft::knobs::MAX_WAITING_BYTES;
 
 use super::draw::Draw;
 use super::step;
+use super::swarm::ENDLESS;
 use crate::scenario::operation::{Activity, Procedure};
 use crate::scenario::{
     Crash, CrashWhen, Ending, Fault, Instruction, Need, PartName, Script, ScriptStep, Unsynced,
@@ -37,7 +38,9 @@ pub(crate) fn add_stress(scenario: &mut Script, host_knobs: &[Knob]) {
         scenario.steps.extend(moments.map(|at| step(at, reopen.clone().once())));
     }
     reopen_at_fsyncs(draw, scenario, until);
-    if !scenario.is_calm() && draw.chance(15) {
+    // Without retries, only the next promotion makes up for a lost revoke, and the audit would wait in vain.
+    let never_retries = scenario.config.slowest().retry_interval == ENDLESS;
+    if never_retries || (!scenario.is_calm() && draw.chance(15)) {
         // All members lose power just before the liveness phase, which restarts them.
         let at = until.saturating_sub(Duration::from_millis(1));
         for member in (1..=scenario.members.into()).map(MemberId) {
@@ -112,6 +115,22 @@ mod tests {
 
     use super::*;
     use crate::generate::{for_cluster, to_leader};
+    use crate::host::Testbed;
+
+    #[test]
+    fn liveness_is_checked_without_retries() {
+        let text = "schema = 11\nmembers = 3\nduration = '10s'\nending.at = '9s'\nlog.name = 'modelled'\n\
+            [[step]]\nat = '3s'\ngrant = { ttl = '2s' }\n\
+            [[step]]\nat = '4s'\nlose = { member = 'leader', count = 1, what = 'expired' }";
+        let mut scenario = Script::from_toml("x.toml", text).unwrap().drawn();
+        scenario.config.all.retry_interval = ENDLESS;
+        assert!(!Testbed::new().replay(&scenario).is_liveness_checked());
+        for seed in 0..5 {
+            let mut scenario = Script { seed, ..scenario.clone() };
+            add_stress(&mut scenario, &[]);
+            assert!(Testbed::new().replay(&scenario).is_liveness_checked(), "seed {seed}");
+        }
+    }
 
     #[test]
     fn limit_on_waiting_bytes_exceeds_the_requests() {
