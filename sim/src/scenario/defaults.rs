@@ -58,6 +58,7 @@ impl Script {
 
     /// The file with the defaults for this environment. Call it before moving the file to another log.
     pub(crate) fn in_environment(&self, environment: &Environment) -> Result<Self, ScenarioError> {
+        self.check_unchanged()?;
         let Some(ranges) = self.ranges.as_ref().filter(|_| self.has_defaults()) else {
             return Ok(self.clone());
         };
