@@ -115,22 +115,6 @@ mod tests {
 
     use super::*;
     use crate::generate::{for_cluster, to_leader};
-    use crate::host::Testbed;
-
-    #[test]
-    fn liveness_is_checked_without_retries() {
-        let text = "schema = 11\nmembers = 3\nduration = '10s'\nending.at = '9s'\nlog.name = 'modelled'\n\
-            [[step]]\nat = '3s'\ngrant = { ttl = '2s' }\n\
-            [[step]]\nat = '4s'\nlose = { member = 'leader', count = 1, what = 'expired' }";
-        let mut scenario = Script::from_toml("x.toml", text).unwrap().drawn();
-        scenario.config.all.retry_interval = ENDLESS;
-        assert!(!Testbed::new().replay(&scenario).is_liveness_checked());
-        for seed in 0..5 {
-            let mut scenario = Script { seed, ..scenario.clone() };
-            add_stress(&mut scenario, &[]);
-            assert!(Testbed::new().replay(&scenario).is_liveness_checked(), "seed {seed}");
-        }
-    }
 
     #[test]
     fn limit_on_waiting_bytes_exceeds_the_requests() {

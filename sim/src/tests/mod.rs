@@ -15,6 +15,7 @@ mod failures;
 mod guided;
 mod host_limits;
 mod laws;
+mod liveness;
 mod operations;
 mod recipes;
 mod recording;
