@@ -293,7 +293,7 @@ fn changed_field_takes_effect_or_is_refused() {
         let mut script = short.clone();
         change(&mut script);
         let replay = std::panic::AssertUnwindSafe(|| testbed.replay(&script));
-        let panic = std::panic::catch_unwind(replay).err().expect(key);
+        let panic = std::panic::catch_unwind(replay).expect_err(key);
         let message = panic.downcast::<String>().unwrap();
         assert!(message.contains(&format!("`{key}`")), "{message}");
     }
