@@ -41,7 +41,7 @@ jobs:
           - { target: aarch64-apple-darwin, runner: macos-15 }
         # RUSTFLAGS replaces the flags of .cargo/config.toml even if it is empty, so only the simulator gets madsim.
         program:
-          - { bin: lessor-sim, package: lessor-sim, rustflags: --cfg madsim, smoke: fuzz --seeds 20 }
+          - { bin: lessor-sim, package: lessor-sim, rustflags: --cfg madsim --cfg tokio_unstable, smoke: fuzz --seeds 20 }
           - { bin: lessor-raft, package: lessor-raft-cli, rustflags: "", smoke: --version }
           - { bin: lessor-server, package: lessor-server, rustflags: "", smoke: --version }
     steps:

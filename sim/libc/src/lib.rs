@@ -13,7 +13,7 @@
 //! | `close`, `fcntl` | Count a socket's descriptors, and shut it down with the last. |
 //! | `getaddrinfo` | Knows only the simulated hosts. |
 //! | `uname`, `getpid` | Return the simulated host name and process ID. |
-//! | `syscall(SYS_getrandom)` | Calls `getrandom`, which madsim seeds; also outside a process, after [`enter_run`]. |
+//! | `syscall(SYS_getrandom)` | Calls `getrandom`, which madsim seeds. Outside a process, after [`enter_run`], it draws from the run's seed. |
 //! | `pthread_atfork` | Ignores the handler of rand 0.8. |
 //! | `sigaction` | Installs nothing, and keeps the handler of SIGTERM for [`raise_sigterm`]. |
 //! | `pthread_create` | Fails unless the thread is [admitted](Process::admit_thread). |

@@ -12,7 +12,7 @@ use libc::{
     addrinfo, c_char, c_int, c_long, c_void, sockaddr, sockaddr_in, sockaddr_in6, socklen_t,
 };
 
-use crate::process::{Call, Process, is_seeded, lock, may_exit, may_start_thread};
+use crate::process::{Call, Process, draw_outside_process, is_run, lock, may_start_thread};
 use crate::sys::Errno;
 
 /// Defines a function of libc. In its body, the name after `as` calls libc's own.
@@ -180,8 +180,12 @@ overrides! {
 
     // Linux passes variadic integers as it does fixed ones. getrandom 0.2, and so rand 0.8, call `syscall`.
     fn syscall as real(number: c_long, a: c_long, b: c_long, c: c_long, d: c_long, e: c_long, f: c_long) -> c_long {
-        if number == libc::SYS_getrandom && is_seeded() {
+        if number == libc::SYS_getrandom && Process::current().is_some() {
             return libc::getrandom(a as _, b as _, c as _) as _;
+        }
+        if number == libc::SYS_getrandom && is_run() {
+            (0..b).for_each(|offset| ((a + offset) as *mut u8).write(draw_outside_process()));
+            return b;
         }
         real(number, a, b, c, d, e, f)
     }
@@ -215,7 +219,7 @@ overrides! {
     fn exit as real(code: c_int) -> ! {
         match Process::current() {
             Some(process) => (process.settings.on_exit)(code),
-            None if may_exit() => real(code),
+            None if !is_run() => real(code),
             // libtest's captured output would be lost.
             None => drop(writeln!(
                 std::io::stderr(),

@@ -16,7 +16,8 @@ thread_local! {
     /// Guards `CURRENT`, whose first use on a thread allocates to register a destructor. This flag has no destructor.
     static HAS_ENTERED: Cell<bool> = const { Cell::new(false) };
     static IS_SIMULATION: Cell<bool> = const { Cell::new(false) };
-    static IS_RUN: Cell<bool> = const { Cell::new(false) };
+    /// On the thread of a run, the state of the generator that stands in for the system's.
+    static RUN_RANDOM: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
 /// What a process knows of its surroundings.
@@ -139,20 +140,27 @@ pub fn enter_simulation() {
     IS_SIMULATION.set(true);
 }
 
-/// Marks this thread as that of a run. Its random numbers are seeded even while no process is running, as they are on
-/// macOS, and an `exit` fails the test program, whatever its code.
-pub fn enter_run() {
-    IS_RUN.set(true);
+/// Marks this thread as that of a run. Its random numbers follow from `seed` even while no process is running, and an
+/// `exit` fails the test program, whatever its code.
+pub fn enter_run(seed: u64) {
+    RUN_RANDOM.set(Some(seed));
 }
 
-pub(crate) fn may_exit() -> bool {
-    !IS_RUN.get()
+pub(crate) fn is_run() -> bool {
+    RUN_RANDOM.get().is_some()
 }
 
-/// Whether this thread's random numbers are seeded. That holds outside a process too, because members and clients share
-/// the thread's `thread_rng`, which its first caller initialises.
-pub(crate) fn is_seeded() -> bool {
-    IS_RUN.get() || Process::current().is_some()
+/// Returns the next byte of a run's stand-in for the system's generator. The stand-in is
+/// apart from madsim's generator, so a draw moves no schedule, and builds without this crate have the same trace.
+pub(crate) fn draw_outside_process() -> u8 {
+    // Knuth's linear congruential generator of MMIX, whose highest bits are its best.
+    let state = RUN_RANDOM
+        .get()
+        .unwrap_or_default()
+        .wrapping_mul(6_364_136_223_846_793_005)
+        .wrapping_add(1_442_695_040_888_963_407);
+    RUN_RANDOM.set(Some(state));
+    state.to_be_bytes()[0]
 }
 
 pub(crate) fn may_start_thread() -> bool {

@@ -17,6 +17,8 @@ mod host_limits;
 mod laws;
 mod liveness;
 mod operations;
+#[cfg(all(tokio_unstable, target_os = "linux"))]
+mod randomness;
 mod recipes;
 mod recording;
 mod shrink;

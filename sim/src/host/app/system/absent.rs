@@ -11,7 +11,7 @@ pub(super) struct System;
 
 pub(in crate::host) fn control_threads(_: &mut madsim::runtime::Runtime) {}
 
-pub(in crate::host) fn enter_run() {}
+pub(in crate::host) fn enter_run(_: u64) {}
 
 pub(in crate::host) fn reserve_descriptors(_: usize, _: u8) -> impl Sized {
     System
