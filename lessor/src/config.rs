@@ -98,7 +98,7 @@ pub struct Config {
     /// The secret key of the hash index, which protects against IDs that are chosen to collide. Nothing observable
     /// depends on it.
     ///
-    /// Default `None`: the driver generates a random one, the bare core uses zero.
+    /// Default `None`: `open` and a driver on `LocalLog` generate a random one, anything else uses zero.
     pub hash_key: Option<u128>,
     /// A number that is mixed into the IDs that a [`Member`](crate::Member) picks, so that two engines pick different
     /// ones. Equal salts give equal IDs.
@@ -108,10 +108,10 @@ pub struct Config {
     /// standalone engine needs a new salt each time it is opened, or it may pick an ID that a lessee still holds. A
     /// group with a persistent log needs no new salt.
     ///
-    /// Default `None`: `lessor::open` generates a random one on each start, a driver uses the salt of its store
-    /// (`Stored::id_salt`), and a bare member uses zero. `Replica::open` takes the salt as an argument instead.
+    /// Default `None`: `open` and a driver on `LocalLog` generate a random one on each start, another driver uses the salt
+    /// of its store (`Stored::id_salt`), and a bare member uses zero. `Replica::open` takes the salt as an argument instead.
     pub id_salt: Option<u64>,
-    /// The longest TTL that guards a lock. After a recovery that may have lost writes, the engine waits this long plus
+    /// The longest TTL that guards a lock. After an announced recovery, the engine waits this long plus
     /// 2 s before it serves, so that the holders of lost locks have given up. Zero skips the wait.
     ///
     /// Default `None`: the longest TTL of up to 300 s among the recovered leases, and at least 60 s.

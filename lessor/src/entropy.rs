@@ -10,7 +10,7 @@ pub(crate) fn random() -> u64 {
 
 impl Config {
     /// Generates a random [`hash_key`](Self::hash_key) and [`id_salt`](Self::id_salt) if they are not set, as
-    /// `lessor::open` does. It is for hosts that open a driver themselves, and needs the feature `tokio` or `redb`.
+    /// a driver on `LocalLog` does. It is for hosts with another log, and needs the feature `tokio` or `redb`.
     #[must_use]
     pub fn with_drawn_keys(self) -> Self {
         let draw_key = || u128::from(random()) << 64 | u128::from(random());

@@ -54,6 +54,9 @@ pub enum SnapshotError {
     UnknownHolder(LeaseId),
     /// An item appears twice. The ID names its second holder.
     ItemTwice(LeaseId),
+    /// The state of a [`Member`](crate::Member) [announces a recovery](crate::Snapshot::announce_recovery), whose wait
+    /// must come first.
+    Announced,
 }
 
 impl fmt::Display for SnapshotError {
@@ -63,6 +66,7 @@ impl fmt::Display for SnapshotError {
             Self::TtlOutOfRange(id) => write!(f, "the TTL of lease {id} is out of range"),
             Self::UnknownHolder(id) => write!(f, "an item is held by lease {id}, which is missing"),
             Self::ItemTwice(id) => write!(f, "duplicate item in lease {id}"),
+            Self::Announced => f.write_str("it announces a recovery, whose wait is not over"),
         }
     }
 }

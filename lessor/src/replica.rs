@@ -100,6 +100,11 @@ pub enum ReplicaError {
         /// The digest of the state.
         found: Digest,
     },
+    /// The store [announces a recovery](crate::backend::announce_recovery), whose wait is not over.
+    #[error(
+        "the store announces a recovery; call `lessor::backend::await_recovery` before you load it"
+    )]
+    Announced,
     /// The log has broken a rule, and going on would give a wrong response.
     #[error(transparent)]
     Log(#[from] ContractViolation),
@@ -114,9 +119,13 @@ impl Replica {
     ///
     /// # Errors
     ///
-    /// The settings are invalid, or the stored state is inconsistent or differs from its digest.
+    /// The settings are invalid, or the stored state is inconsistent or differs from its digest, or
+    /// [`await_recovery`](crate::backend::await_recovery) must come first.
     pub fn open(config: &Config, stored: Stored, id_salt: u64) -> Result<Self, ReplicaError> {
         config.check()?;
+        if stored.snapshot.is_announced() {
+            return Err(ReplicaError::Announced);
+        }
         let config = config.clone().with_id_salt(id_salt);
         let digest = stored.digest;
         let member = Member::new(&config, &StateAt::from(stored))?;

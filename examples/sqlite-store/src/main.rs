@@ -17,10 +17,9 @@ async fn main() -> ExitCode {
 
 async fn run() -> Result<Infallible, Box<dyn std::error::Error>> {
     let path = PathBuf::from(std::env::args_os().nth(1).ok_or("usage: sqlite-store FILE")?);
-    let config = Config::default().with_drawn_keys();
     let store = SqliteStore::open(&path)?;
     let (leases, driver) =
-        Driver::open(&config, TokioRuntime::new(), store, LocalLog::new()).await?;
+        Driver::open(&Config::default(), TokioRuntime::new(), store, LocalLog::new()).await?;
     tokio::spawn(driver.run());
     loop {
         for is_kept in [true, false] {

@@ -1,8 +1,9 @@
-//! The store under lessor's suite.
+//! The store under lessor's suite, and after a restore.
 
-use lessor::backend::BackendError;
+use lessor::backend::{BackendError, announce_recovery};
+use lessor::driver::{Driver, LocalLog, TokioRuntime};
 use lessor::testing::{BackendSuite, HostValues};
-use lessor::{HostCommand, LeaseId, LogIndex};
+use lessor::{Config, Error, HostCommand, LeaseId, LogIndex, Ttl};
 use sqlite_store::SqliteStore;
 
 struct Values;
@@ -27,4 +28,35 @@ fn store_keeps_its_contract() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("leases.sqlite");
     BackendSuite::new(|| SqliteStore::open(&path)).values(Values).run(1).unwrap();
+}
+
+/// The copy lacks a client's lock, whose token is the highest so far.
+#[tokio::test(start_paused = true)]
+async fn restored_copy_has_one_holder() {
+    let directory = tempfile::tempdir().unwrap();
+    let [path, copy] = ["leases", "copy"].map(|name| directory.path().join(name));
+    let start = async |path| {
+        let store = SqliteStore::open(path).unwrap();
+        let config = Config::default();
+        let opened = Driver::open(&config, TokioRuntime::new(), store, LocalLog::new()).await;
+        let (leases, driver) = opened.unwrap();
+        tokio::spawn(driver.run());
+        leases
+    };
+    let ttl = Ttl::from_secs(60);
+    let leases = start(&path).await;
+    let holder = leases.grant(None, ttl).await.unwrap().id;
+    leases.stop().await.unwrap();
+    std::fs::copy(&path, &copy).unwrap();
+    let leases = start(&path).await;
+    let lost = leases.claim(holder, ["lock"]).await.unwrap();
+    leases.stop().await.unwrap();
+
+    announce_recovery(&mut SqliteStore::open(&copy).unwrap()).unwrap();
+    let started = tokio::time::Instant::now();
+    let leases = start(&copy).await;
+    assert!(started.elapsed() > ttl.into());
+    let rival = leases.grant(None, ttl).await.unwrap().id;
+    assert!(leases.claim(rival, ["lock"]).await.unwrap() > lost);
+    assert_eq!(leases.renew(holder).await.unwrap_err().refusal(), Some(Error::LeaseNotFound));
 }

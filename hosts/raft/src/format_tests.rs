@@ -88,7 +88,9 @@ fn a_log_of_a_newer_format_is_refused() {
 
 #[test]
 fn protocol_8_keeps_its_bytes_and_their_meaning() {
-    for (kind, bytes, expected) in frames("protocol-8.txt") {
+    for (kind, bytes, expected) in
+        ["protocol-8.txt", "protocol-8-waits.txt"].into_iter().flat_map(frames)
+    {
         let again =
             if kind == "hello" { transcode_hello(&bytes) } else { transcode(&kind, &bytes) };
         assert_eq!(again, Some((bytes, expected)));

@@ -1,5 +1,6 @@
 //! The membership of a group, and how it changes while the group runs.
 
+use std::fmt;
 use std::sync::Arc;
 
 use lessor::{LogIndex, MemberId, Term};
@@ -76,6 +77,47 @@ pub struct Status {
     pub last_term: Term,
     /// The index of that entry. The log with the highest term, and then index, is the most complete.
     pub last_index: LogIndex,
+    /// Why the member has no leader, if it waits for something other than an election.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub wait: Option<Wait>,
+}
+
+/// What a member without a leader waits for. It displays as a sentence for the operator.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum Wait {
+    /// Its store may lack locks, so it [waits](lessor::Config::lock_ttl) until their holders have given up.
+    Holders {
+        /// The time that is left.
+        seconds: u64,
+    },
+    /// The group's first election needs every founder.
+    Founders {
+        /// Those that the member does not hear, as `ID=ADDRESS`.
+        absent: Vec<String>,
+    },
+    /// A cluster that was recovered from this member's, or the one from before its recovery, runs too.
+    Rival,
+}
+
+impl fmt::Display for Wait {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Holders { seconds } => write!(
+                f,
+                "waiting until the holders of lost locks have given up: {seconds} s left; this needs no action"
+            ),
+            Self::Founders { absent } => write!(
+                f,
+                "waiting for the founders {}, because the first election needs all; start them",
+                absent.join(" ")
+            ),
+            Self::Rival => f.write_str(
+                "waiting, because a recovered cluster and its old one both run; see docs/operate/recovery.md#choose-between-two-clusters",
+            ),
+        }
+    }
 }
 
 /// The stages in the life of a member, in order. Members that bootstrap a group start as voters.

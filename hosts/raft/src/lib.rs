@@ -59,7 +59,7 @@ pub use self::admin::{Admin, AdminError, status};
 pub use self::bar::{Bar, BarCause};
 pub use self::config::{Config, Settings};
 pub use self::error::{OpenError, RaftError, Remedy};
-pub use self::group::{Group, GroupError, GroupMember, MemberState, Status};
+pub use self::group::{Group, GroupError, GroupMember, MemberState, Status, Wait};
 pub use self::log::RaftLog;
 pub use self::open::{StoreInfo, open, open_with, open_with_backend, open_with_group};
 pub use self::recovery::{

@@ -23,6 +23,7 @@ use crate::storage::origin::Origin;
 use crate::storage::snapshot::{Job, JobResult, Spools};
 use crate::storage::stakes::Stakes;
 use crate::storage::store::Store;
+use crate::storage::waited;
 use crate::{RaftError, Settings, Transport};
 
 /// A replicated [`Log`], on raft-rs. It has no task of its own: it works while its member awaits its next event.
@@ -95,6 +96,8 @@ impl<R: Runtime, T: Transport> RaftLog<R, T> {
         founding.origin = Origin::load(&database)?;
         founding.lineage = Lineage::load(&database)?;
         founding.stakes = Stakes::load(&database)?;
+        founding.holders.waited = waited::load(&database)?;
+        founding.holders.tick = tick;
         let (store, saved) = Store::open(database, settings.member, journal, settings.seed)?;
         let next_tick = runtime.now() + tick;
         let (sender, asks) = mpsc::unbounded_channel();
@@ -150,20 +153,6 @@ impl<R: Runtime, T: Transport> RaftLog<R, T> {
     /// Whether the store had a log. Only valid before the log starts.
     pub(crate) fn was_saved(&self) -> bool {
         self.saved.is_some()
-    }
-
-    /// Puts off the first election of a recovered group. Only valid before the log starts.
-    pub(crate) fn wait_for_holders(&mut self, wait: Duration) {
-        let last = self.saved.as_ref().map(|saved| saved.base.0 + saved.entries.len() as u64);
-        let is_first =
-            self.founding.origin.is_some_and(|it| last.is_none_or(|last| last == it.index));
-        if is_first && !wait.is_zero() {
-            let ticks = wait.as_nanos().div_ceil(self.tick.as_nanos().max(1));
-            self.founding.holder_wait = ticks.try_into().unwrap_or(Tick::MAX);
-            warn!(
-                "this store was recovered and may lack locks, so it serves in {wait:?} at the earliest, when their holders have given up; --lock-ttl or `lock_ttl` sets that time"
-            );
-        }
     }
 
     fn with_peer(&mut self, call: impl FnOnce(&mut Peer)) {
@@ -342,6 +331,13 @@ impl<R: Runtime, T: Transport> Log for RaftLog<R, T> {
         peer.set_address(self.transport.advertised_address());
         self.peer = Some(peer);
         Ok(())
+    }
+
+    /// A recovered member must run during its wait, so that it meets its old group and can be asked for its status.
+    fn set_recovery_wait(&mut self, applied: LogIndex, wait: Duration) -> bool {
+        self.founding.holders.length = wait;
+        let last = self.saved.as_ref().map(|saved| saved.base.0 + saved.entries.len() as u64);
+        self.founding.origin.is_some_and(|it| last.unwrap_or(applied.0) == it.index)
     }
 
     fn propose(&mut self, proposal: Proposal) {

@@ -154,6 +154,7 @@ mod tests {
                         term: Term(term),
                         committed: LogIndex(9),
                         applied: LogIndex(8),
+                        wait: None,
                         members: Vec::new(),
                         state: crate::MemberState::Voter,
                         last_term: Term(0),

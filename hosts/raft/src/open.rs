@@ -126,12 +126,8 @@ pub async fn open_on<B: Backend>(
     let mut store = (config.store)(runtime.run_blocking(open_store).await?).synced_by_host();
     let settings = startup.settings.clone();
     let claim = move || (claim_unique_index(&mut store, &settings), store);
-    let (claimed, mut store) = runtime.run_blocking(claim).await;
+    let (claimed, store) = runtime.run_blocking(claim).await;
     let has_unique_index = claimed.map_err(|error| OpenError::Log { path: config.path, error })?;
-    let leases = config.leases.clone();
-    let retire = move || (store.retire_if_recovered(&leases), store);
-    let (wait, store) = runtime.run_blocking(retire).await;
-    let wait = wait?;
     let database = store.database();
     // Custom storage may be encrypted or in memory, so no entry must bypass it.
     let wrap_journal = config.wrap_journal.or(store.has_file().then_some(|storage| storage));
@@ -147,13 +143,13 @@ pub async fn open_on<B: Backend>(
     };
     let (mut log, server) = runtime.run_blocking(open_log).await?;
     log.founding.has_unique_index = has_unique_index;
-    span.in_scope(|| log.wait_for_holders(wait));
     let group = log.group();
     let backups = server.store.clone();
     let leases = platform.draw_keys(config.leases);
     let backend = wrap(Box::new(backend), StoreInfo { has_log: log.was_saved() });
 
-    let (handle, driver) = Driver::open(&leases, runtime, backend, log).await?;
+    let (handle, driver) =
+        Driver::open(&leases, runtime, backend, log).instrument(span.clone()).await?;
     // The driver's result is dropped, because the handles report it.
     let running = driver.run().instrument(span.clone());
     platform.spawn_detached(Box::pin(async move { drop(running.await) }));

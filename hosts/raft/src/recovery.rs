@@ -33,7 +33,7 @@ const MAX_MIN_INDEX: u64 = 1 << 62;
 /// Entries that the lease store lacks are applied first, even uncommitted ones. The log index then skips to the
 /// microseconds since 1970, so that fencing tokens keep rising although the old group may have got further.
 ///
-/// Unless the member was the only voter, the store may lack locks. So its first start
+/// The store may lack locks, even that of an only voter, which may be an older copy. So its first start
 /// [waits](lessor::Config::lock_ttl) for their holders, and its leases last one more TTL but cannot be renewed.
 ///
 /// # Errors
@@ -87,8 +87,6 @@ pub struct Salvaged {
     pub index: LogIndex,
     /// What was wrong with the journal. `None` if no entry of this member is lost.
     pub damage: Option<String>,
-    /// Whether the store may lack acknowledged writes, so that its first start [waits](lessor::Config::lock_ttl).
-    pub may_lack_writes: bool,
 }
 
 impl fmt::Display for Salvaged {
@@ -291,7 +289,6 @@ impl Recovery {
     /// Applies the log, advances the index and deletes the log. The last step makes all of it durable.
     fn detach(&self, mut store: Leaving<'_>) -> Result<Salvaged, LogError> {
         let parent = last_group(&store.database)?;
-        let mut may_lack_writes = store.is_restored;
         let mut damage = None;
         let mut on_damage = |error| {
             let (RaftError::Journal { file, why }, true) = (&error, self.salvages) else {
@@ -302,8 +299,9 @@ impl Recovery {
         };
         if let Some(saved) = disk::load_with(&store.database, Some(store.journal), &mut on_damage)?
         {
-            may_lack_writes |= !saved.has_every_write();
-            let state = StateAt::from(store.leases.load()?);
+            let mut state = StateAt::from(store.leases.load()?);
+            // The last step announces the recovery anew.
+            state.snapshot.leases.retain(|row| !row.is_announcement());
             let events = peer::unapplied(saved, state.applied)?;
             // This check precedes the first commit, because a store that stays in its group must not have applied
             // uncommitted entries.
@@ -322,14 +320,12 @@ impl Recovery {
         }
         let stored = store.leases.load()?;
         let kept = stored.applied;
-        // An earlier recovery counts until the store has served.
-        may_lack_writes |= damage.is_some() || RedbBackend::is_recovered(&store.database, kept)?;
         let index = stored.applied.max(self.min_index);
         advance(&mut *store.leases, &stored, index)?;
         let backup = store.is_restored.then(|| hash(&(kept, stored.digest)));
         let origin = Origin { parent, index: index.0, backup, is_advanced: index > kept };
-        disk::delete(&store.database, &origin, may_lack_writes)?;
-        Ok(Salvaged { kept, index, damage, may_lack_writes })
+        disk::delete(&store.database, &origin)?;
+        Ok(Salvaged { kept, index, damage })
     }
 }
 

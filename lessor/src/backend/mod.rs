@@ -3,6 +3,7 @@
 mod error;
 mod lock_check;
 mod memory;
+mod recovery;
 #[cfg(feature = "redb")]
 mod redb;
 mod retry;
@@ -11,6 +12,9 @@ mod store;
 pub use self::error::BackendError;
 pub use self::lock_check::LockCheck;
 pub use self::memory::MemoryBackend;
+#[cfg(feature = "tokio")]
+pub(crate) use self::recovery::RecoveryWait;
+pub use self::recovery::{announce_recovery, await_recovery};
 #[cfg(feature = "redb")]
 pub use self::redb::{Files, HostTables, IsAt, OpenFile, RedbBackend};
 pub use self::retry::DeletionRetry;

@@ -17,6 +17,7 @@ pub use self::files::{Files, IsAt, OpenFile};
 pub use self::host::HostTables;
 use self::open::{discard_half_created, has_no_tables, open_file, reject_newer};
 use self::read::{Meta, begin_read, has_log, read, read_meta};
+use self::recovery::{load_announcement, save_announcement};
 use self::system::{System, ready};
 use self::tables::{META, Tables, begin_write, check_meta, initialize, raise_format, write_meta};
 use self::undeleted::RangeDeleter;
@@ -355,6 +356,7 @@ impl RedbBackend {
         write_meta(&mut meta, transaction.applied, transaction.digest, id_salt)
             .map_err(|error| failed(error.into()))?;
         raise_format(&mut meta, &transaction.changes).map_err(|error| failed(error.into()))?;
+        save_announcement(&mut meta, transaction).map_err(|error| failed(error.into()))?;
         drop(meta);
         let mut undeleted_then = undeleted.clone();
         let mut tables = Tables::of(&write);
@@ -481,10 +483,12 @@ impl Backend for RedbBackend {
         {
             return Err(BackendError::OfGroup { path: self.path.clone() });
         }
-        let stored = match self.stored.take() {
+        let mut stored = match self.stored.take() {
             Some(stored) => stored,
             None => read(&self.database, &self.path)?,
         };
+        load_announcement(&begin_read(&self.database, &self.path)?, &mut stored)
+            .map_err(|error| redb_error(&self.path, "read", error))?;
         Ok(Stored { id_salt: self.id_salt.unwrap_or_default(), ..stored })
     }
 

@@ -60,6 +60,7 @@ impl DriverError {
             ReplicaError::Config(error) => Self::Config(error),
             ReplicaError::State(error) => Self::State(error),
             ReplicaError::Digest { stored, found } => Self::Digest { stored, found },
+            ReplicaError::Announced => Self::State(SnapshotError::Announced),
             ReplicaError::Log(violation) => Self::Log(violation.into()),
         }
     }

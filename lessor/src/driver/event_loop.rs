@@ -24,9 +24,10 @@ use super::metrics;
 use super::off_thread::OffThread;
 use super::runtime::Runtime;
 use super::snapshot::SnapshotRequest;
+use super::startup::Startup;
 use super::subscribers::Subscribers;
 use super::watchers::Watchers;
-use crate::backend::{Backend, BackendError, DeletionRetry, LockCheck, Stored, Undeleted};
+use crate::backend::{Backend, BackendError, DeletionRetry, LockCheck, Undeleted};
 use crate::knobs;
 use crate::{
     Config, Confirmation, Instant, LeaseId, LogEvent, LogIndex, MemberInput, Observer, Output,
@@ -93,7 +94,8 @@ pub struct Driver<R, B, L> {
 
 impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
     /// Loads the backend and creates a driver with its state. Nothing else happens before
-    /// [`run`](Self::run).
+    /// [`run`](Self::run). If the store [announces a recovery](crate::backend::announce_recovery), this first waits for
+    /// the holders of lost locks, and retires the leases.
     ///
     /// # Errors
     ///
@@ -113,32 +115,16 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
     async fn load(
         config: &Config,
         runtime: R,
-        mut backend: OffThread<B>,
+        backend: OffThread<B>,
         mut log: L,
     ) -> Result<(Handle, Self), DriverError> {
-        if let Err(error) = config.check() {
-            backend.close(&runtime).await;
-            return Err(error.into());
-        }
-        let load = move || {
-            let loaded = backend.load().map(|stored| {
-                let check = backend.lock_check().map(|check| backend.beside(check));
-                (stored, backend.undeleted(), check)
-            });
-            (loaded, backend)
-        };
-        let (loaded, backend) = runtime.run_blocking(load).await;
-        let (stored, undeleted, check) = match loaded {
-            Ok(loaded) => loaded,
-            Err(error) => {
-                backend.close(&runtime).await;
-                return Err(error.into());
-            }
-        };
-        let replica = match recover(config, stored, &mut log) {
+        let mut startup = Startup::new(backend);
+        let started = startup.run(config, &runtime, &mut log).await;
+        let Startup { backend, check, undeleted } = startup;
+        let replica = match started {
             Ok(replica) => replica,
             Err(error) => {
-                close_store(&runtime, Some(backend), check).await;
+                close_store(&runtime, backend, check).await;
                 return Err(error);
             }
         };
@@ -146,7 +132,7 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
         let (handle, ends) = handle::handle(config.queue.get() as usize, &runtime);
         let mut driver = Self {
             runtime,
-            backend: Some(backend),
+            backend,
             lock: check.map(LockGate::new),
             log,
             watchers: Watchers::new(replica.member()),
@@ -684,16 +670,6 @@ impl<R: Runtime, B: Backend, L: Log> Driver<R, B, L> {
     }
 }
 
-/// Rebuilds the member from its store, and starts the log there.
-fn recover(config: &Config, stored: Stored, log: &mut impl Log) -> Result<Replica, DriverError> {
-    let id_salt = config.id_salt.unwrap_or(stored.id_salt);
-    let replica = Replica::open(config, stored, id_salt).map_err(DriverError::of_replica)?;
-    let member = replica.member();
-    info!(target: TARGET, applied = member.applied().0, leases = member.lessor().len(), "lease engine opened");
-    log.start(member.applied()).map_err(DriverError::Log)?;
-    Ok(replica)
-}
-
 /// Closes the store first, because the check may hold its lock.
 async fn close_store<B: Backend>(
     runtime: &impl Runtime,
@@ -748,6 +724,6 @@ enum Done {
 type BackendJob<B> = Pin<Box<dyn Future<Output = Finished<B>> + Send + 'static>>;
 
 /// The `tracing` target. Log filters name the public module, not this private one.
-const TARGET: &str = "lessor::driver";
+pub(super) const TARGET: &str = "lessor::driver";
 /// The most lease IDs in one log line. A batch of expiries can have hundreds.
 const LOGGED_IDS: usize = 100;

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::error::Error;
 use std::future::Future;
+use std::time::Duration;
 
 use crate::{Confirmation, Entry, LogEvent, LogIndex, Proposal, Role, StateAt, Term};
 
@@ -72,6 +73,20 @@ pub trait Log: Send + 'static {
     fn close(&mut self) -> impl Future<Output = ()> + Send {
         std::future::ready(())
     }
+
+    /// Tells the log how long [the wait after a recovery](crate::Config::lock_ttl) is, before [`start`](Self::start).
+    /// Returns whether the log is about to hold back its first election that long, in place of the driver.
+    #[doc(hidden)]
+    fn set_recovery_wait(&mut self, applied: LogIndex, wait: Duration) -> bool {
+        let _ = (applied, wait);
+        false
+    }
+
+    /// Whether the log stores nothing, so that an older copy of the store would repeat its indexes and terms.
+    #[doc(hidden)]
+    fn is_volatile(&self) -> bool {
+        false
+    }
 }
 
 /// Why a log has ended: one sentence that says what is wrong and what to do.
@@ -82,6 +97,10 @@ pub type LogError = Box<dyn Error + Send + Sync>;
 /// It stores nothing: an entry is safe when the backend has committed it. Its first term is one
 /// above the last applied index, and the term of an entry is never above its index. So if anything
 /// was committed before, the term after a restart is new.
+///
+/// An older copy of the store would repeat indexes and lease IDs. So on a runtime with [a real
+/// clock](super::Runtime::unix_micros), each start raises the index to at least the microseconds since 1970, and draws
+/// the [salt](crate::Config::id_salt) and the [hash key](crate::Config::hash_key) unless they are set.
 #[derive(Debug, Default)]
 pub struct LocalLog {
     index: LogIndex,
@@ -166,5 +185,9 @@ impl Log for LocalLog {
             Some(event) => Ok(event),
             None => std::future::pending().await,
         }
+    }
+
+    fn is_volatile(&self) -> bool {
+        true
     }
 }

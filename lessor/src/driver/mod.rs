@@ -41,6 +41,7 @@ mod runtime;
 #[doc(hidden)]
 pub mod simulation;
 mod snapshot;
+mod startup;
 mod subscribers;
 mod suspend;
 mod watch;

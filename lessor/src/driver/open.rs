@@ -1,13 +1,10 @@
 //! The whole engine in one call: a single member, on a redb file, on the caller's tokio runtime.
 
 use std::path::Path;
-use std::time::SystemTime;
-
-use tracing::warn;
 
 use super::{Driver, DriverError, Handle, LocalLog, Observer, Runtime, TokioRuntime};
-use crate::backend::{BackendError, RedbBackend};
-use crate::{Config, LogIndex};
+use crate::Config;
+use crate::backend::RedbBackend;
 
 /// Opens or creates the lease store at `path`, and runs a lease engine on it until it is
 /// [stopped](Handle::stop) or its last handle is dropped.
@@ -18,7 +15,7 @@ use crate::{Config, LogIndex};
 /// [`Config::hash_key`] or [`Config::id_salt`] is `None`, it is generated randomly.
 ///
 /// Each call raises the log index to at least the microseconds since 1970, so fencing tokens keep rising even if an older
-/// copy of the store is put back. The first call on a store that was recovered from a cluster first
+/// copy of the store is put back. After an [announced recovery](crate::backend::announce_recovery), the call first
 /// [waits](Config::lock_ttl) for the holders of lost locks.
 ///
 /// ```
@@ -91,43 +88,11 @@ async fn run(
     config: Config,
     prepare: impl FnOnce(Whole) -> Whole,
 ) -> Result<Handle, DriverError> {
-    // Generate a new salt, because the store's salt would repeat lease IDs after a restore from backup.
-    let config = config.with_drawn_keys();
-    config.check()?;
-    let runtime = TokioRuntime::new();
-    let store = wait_if_recovered(&runtime, store, &config).await?;
-    let store = skip_to_clock(&runtime, store).await?;
-    let log = LocalLog::new();
-    let (handle, driver) = Driver::open(&config, runtime, store, log).await?;
+    let (handle, driver) =
+        Driver::open(&config, TokioRuntime::new(), store, LocalLog::new()).await?;
     // Handles report the driver's outcome.
     drop(tokio::spawn(prepare(driver).run()));
     Ok(handle)
-}
-
-async fn wait_if_recovered(
-    runtime: &TokioRuntime,
-    mut store: RedbBackend,
-    config: &Config,
-) -> Result<RedbBackend, BackendError> {
-    let config = config.clone();
-    let retire = move || store.retire_if_recovered(&config).map(|wait| (store, wait));
-    let (store, wait) = runtime.run_blocking(retire).await?;
-    if !wait.is_zero() {
-        warn!(
-            "this store was recovered and may lack locks, so it serves in {wait:?}, when their holders have given up; `lock_ttl` sets that time"
-        );
-        runtime.sleep_until(runtime.now().saturating_add(wait)).await;
-    }
-    Ok(store)
-}
-
-async fn skip_to_clock(
-    runtime: &TokioRuntime,
-    mut store: RedbBackend,
-) -> Result<RedbBackend, BackendError> {
-    let micros = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_micros();
-    let index = LogIndex(micros.try_into().unwrap_or_default());
-    runtime.run_blocking(move || store.skip_to(index).map(|()| store)).await
 }
 
 /// The driver of a whole engine.

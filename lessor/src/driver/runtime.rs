@@ -2,7 +2,7 @@
 
 use std::future::Future;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use super::platform::ExecutorPlatform;
 use crate::Instant;
@@ -63,6 +63,12 @@ pub trait Runtime: Send + Sync + 'static {
     where
         T: Send + 'static,
         F: FnOnce() -> T + Send + 'static;
+
+    /// Returns the microseconds since 1970, from which an engine on a [`LocalLog`](super::LocalLog) starts its fencing
+    /// tokens. The default `None` is for a simulated or manual clock, whose runs must repeat.
+    fn unix_micros(&self) -> Option<u64> {
+        None
+    }
 
     /// What the handles of a driver on this runtime use in place of tokio.
     #[doc(hidden)]
@@ -125,6 +131,11 @@ impl Runtime for TokioRuntime {
                 },
             }
         }
+    }
+
+    fn unix_micros(&self) -> Option<u64> {
+        let micros = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_micros();
+        Some(micros.try_into().unwrap_or_default())
     }
 }
 

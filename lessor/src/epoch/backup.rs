@@ -13,12 +13,13 @@ use crate::{Config, Instant};
 ///
 /// A client may hold a lock that the backup lacks. So the new cluster's first takeover
 /// [waits](crate::Config::lock_ttl), and every lease is *retired*: it keeps its ID and its keys for one more TTL, but a
-/// renew or an attach gets [`LeaseNotFound`](crate::Error::LeaseNotFound). A grant of its ID replaces it.
+/// renew gets [`LeaseNotFound`](crate::Error::LeaseNotFound). So does an attach during the wait. A backup from before the
+/// first takeover has `None`, and needs the wait too.
 ///
 /// # Errors
 ///
 /// If the bytes are no snapshot that this version knows.
-pub fn for_new_log(backup: &[u8]) -> Result<Vec<u8>, FormatError> {
+pub fn for_new_log(backup: Option<&[u8]>) -> Result<Vec<u8>, FormatError> {
     let state = State::from_snapshot(&Config::default(), backup)?.converted();
     Ok(state.snapshot().expect("a converted state has an epoch"))
 }

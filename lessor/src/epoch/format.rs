@@ -12,6 +12,9 @@ const VERSION: u8 = 1;
 /// Format 2 of a snapshot or a header may have retired leases, and ends with whether it is a converted backup. Only a
 /// recovered cluster writes it, so the members of any other can upgrade one at a time.
 const RECOVERED: u8 = 2;
+/// Format 3 is the same, but its retired leases take keys after the first takeover. A log that continues format 2 must
+/// go on refusing those, as its members of 0.2.0 have.
+const ATTACHING: u8 = 3;
 
 /// Generated IDs are far from those that clients choose, and exact as JSON numbers.
 pub(super) const FIRST_ID: u64 = 1 << 52;
@@ -67,6 +70,13 @@ pub(super) struct Header {
     pub(super) digest: u64,
 }
 
+/// What a state knows of the conversion of its backup.
+#[derive(Clone, Copy, Default, Debug)]
+pub(super) struct Conversion {
+    pub(super) awaits_takeover: bool,
+    pub(super) lets_retired_attach: bool,
+}
+
 pub(super) trait Record: Serialize + DeserializeOwned {
     const KIND: u8;
 }
@@ -87,9 +97,21 @@ pub(super) fn encode<R: Record>(record: &R) -> Vec<u8> {
     postcard::to_extend(record, [R::KIND, VERSION].into()).expect("a vector grows")
 }
 
-pub(super) fn encode_recovered<R: Record>(record: &R, is_converted: bool) -> Vec<u8> {
-    let start = [R::KIND, RECOVERED].into();
-    postcard::to_extend(&(record, is_converted), start).expect("a vector grows")
+/// Encodes a snapshot or a header, in the oldest format that can hold it.
+pub(super) fn encode_state<R: Record>(
+    record: &R,
+    conversion: Conversion,
+    has_retired: bool,
+) -> Vec<u8> {
+    let version = if conversion.lets_retired_attach {
+        ATTACHING
+    } else if conversion.awaits_takeover || has_retired {
+        RECOVERED
+    } else {
+        return encode(record);
+    };
+    let start = [R::KIND, version].into();
+    postcard::to_extend(&(record, conversion.awaits_takeover), start).expect("a vector grows")
 }
 
 pub(super) fn decode<R: Record>(bytes: &[u8]) -> Result<R, FormatError> {
@@ -100,12 +122,14 @@ pub(super) fn decode<R: Record>(bytes: &[u8]) -> Result<R, FormatError> {
     }
 }
 
-/// Decodes a snapshot or a header, and returns also whether it is a converted backup.
-pub(super) fn decode_state<R: Record>(bytes: &[u8]) -> Result<(R, bool), FormatError> {
-    match bytes.strip_prefix(&[R::KIND, RECOVERED]) {
-        Some(body) => decode_body(body),
-        None => Ok((decode(bytes)?, false)),
-    }
+/// Decodes a snapshot or a header.
+pub(super) fn decode_state<R: Record>(bytes: &[u8]) -> Result<(R, Conversion), FormatError> {
+    let Some([version @ (RECOVERED | ATTACHING), body @ ..]) = bytes.strip_prefix(&[R::KIND])
+    else {
+        return Ok((decode(bytes)?, Conversion::default()));
+    };
+    let (record, awaits_takeover) = decode_body(body)?;
+    Ok((record, Conversion { awaits_takeover, lets_retired_attach: *version == ATTACHING }))
 }
 
 fn decode_body<T: DeserializeOwned>(body: &[u8]) -> Result<T, FormatError> {

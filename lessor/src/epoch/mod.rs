@@ -27,6 +27,7 @@ pub use self::format::MAX_ENTRY_BYTES;
 use self::primary::Primary;
 use self::state::State;
 use crate::types::digest::mix;
+use crate::types::retirement::recovery_wait;
 use crate::{
     Command, Config, Effect, Error, Instant, Item, LeaseId, Lessor, RequestError, Response,
     Snapshot, Ttl, Write,
@@ -238,8 +239,7 @@ impl<C> EpochLessor<C> {
     ///
     /// [`Error::LeaseNotFound`], at every member alike. The write must then fail.
     pub fn attach(&mut self, key: impl Into<Item>, id: LeaseId) -> Result<(), Error> {
-        // The host's writes need no takeover, so a retired lease could take a lost lock during the wait.
-        if !self.state.lessor.is_current(id) {
+        if !self.state.takes_keys(id) {
             return Err(Error::LeaseNotFound);
         }
         self.state
@@ -324,10 +324,7 @@ impl<C> EpochLessor<C> {
     ///
     /// If the bytes are no snapshot that this version knows. Nothing has changed, and the member must stop.
     pub fn restore(&mut self, now: Instant, snapshot: Option<&[u8]>) -> Result<(), FormatError> {
-        let state = match snapshot {
-            Some(bytes) => State::from_snapshot(&self.config, bytes)?,
-            None => State::new(&self.config),
-        };
+        let state = State::from_snapshot(&self.config, snapshot)?;
         if let Some(writes) = &mut self.writes {
             writes.extend(changes::replace(self.state.lessor.snapshot(), state.lessor.snapshot()));
         }
@@ -442,7 +439,8 @@ impl<C> EpochLessor<C> {
         // A converted backup has the epoch 0, which any log passes with its second entry.
         let epoch = state.epoch().filter(|epoch| *epoch > 0);
         self.restored = epoch.map(|epoch| Restored { epoch, behind_since: None });
-        let wait = || Wait::new(self.config.recovery_wait(&state.lessor.snapshot().leases));
+        let wait =
+            || Wait::new(recovery_wait(self.config.lock_ttl, &state.lessor.snapshot().leases));
         self.wait = state.is_converted().then(wait);
         self.state = state;
         self.applied = 0;

@@ -60,6 +60,10 @@ impl<C> Primary<C> {
     pub(super) fn handle_call(&mut self, now: Instant, call: Call, caller: C, lessor: &mut Lessor) {
         let ticket = self.calls.insert(now, call, caller);
         match call {
+            // Applying this grant would replace the lease, so it is served as a read.
+            Call::Write(Write::Grant { id: Some(id), .. }) if lessor.is_retired(id) => {
+                self.confirm(ticket);
+            }
             Call::Write(write) => _ = self.writes.insert(ticket, write),
             Call::Renew(id) => {
                 // This promises nothing, but lets a client that keeps trying outlast a stall of the log.
@@ -171,7 +175,9 @@ impl<C> Primary<C> {
         let checkpoints = self.backlog.take_checkpoints();
         let expired = self.backlog.take_expired(|id| {
             let expiry = lessor.lookup(*id).and_then(|lease| lease.expiry);
-            lessor.is_expired(*id) && expiry.is_some_and(|at| !self.calls.has_renew_before(*id, at))
+            // The renew of a retired lease will be refused, so it keeps nothing.
+            let is_kept = |at| self.calls.has_renew_before(*id, at) && !lessor.is_retired(*id);
+            lessor.is_expired(*id) && expiry.is_some_and(|at| !is_kept(at))
         });
         let writes = self.take_writes(lessor);
         let is_empty = checkpoints.is_empty() && expired.is_empty() && writes.is_empty();
@@ -224,7 +230,11 @@ impl<C> Primary<C> {
             Some((Call::Renew(id), received)) => {
                 lessor.renew_received_at(now, received, ticket, id);
             }
-            _ => self.respond(ticket, Ok(Response::Done), outputs),
+            Some((Call::Write(Write::Grant { id: Some(id), .. }), _)) if lessor.is_retired(id) => {
+                self.respond(ticket, Err(Error::LeaseExists.into()), outputs);
+            }
+            Some((Call::Write(write), _)) => _ = self.writes.insert(ticket, write),
+            Some((Call::Read, _)) | None => self.respond(ticket, Ok(Response::Done), outputs),
         }
     }
 

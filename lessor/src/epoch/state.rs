@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 
 use super::FormatError;
-use super::format::{self, Batch, FIRST_ID, Header, Saved, Write};
+use super::format::{self, Batch, Conversion, FIRST_ID, Header, Saved, Write};
 use crate::{
     Checkpoint, Command, Config, Error, Instant, LeaseId, LeaseRecord, Lessor, LogIndex, Response,
     Snapshot,
@@ -20,13 +20,13 @@ pub(super) struct State {
     number: u64,
     /// How many IDs were issued or passed over for grants without one.
     issued: u64,
-    /// Whether this is a converted backup that has had no takeover yet.
-    is_converted: bool,
+    conversion: Conversion,
 }
 
 impl State {
     pub(super) fn new(config: &Config) -> Self {
-        Self { lessor: Lessor::new(config), epoch: None, number: 0, issued: 0, is_converted: false }
+        let conversion = Conversion::default();
+        Self { lessor: Lessor::new(config), epoch: None, number: 0, issued: 0, conversion }
     }
 
     pub(super) fn epoch(&self) -> Option<u64> {
@@ -34,7 +34,13 @@ impl State {
     }
 
     pub(super) fn is_converted(&self) -> bool {
-        self.is_converted
+        self.conversion.awaits_takeover
+    }
+
+    /// The host's writes need no takeover, so a retired lease could take a lost lock during the wait.
+    pub(super) fn takes_keys(&self, id: LeaseId) -> bool {
+        let Conversion { awaits_takeover, lets_retired_attach } = self.conversion;
+        !self.lessor.is_retired(id) || lets_retired_attach && !awaits_takeover
     }
 
     /// The state for a new log. Its epoch is 0, which any log passes with its second entry.
@@ -42,7 +48,8 @@ impl State {
         let mut rows = self.lessor.snapshot();
         rows.leases.iter_mut().for_each(|lease| *lease = lease.retired());
         self.lessor.recover(Instant::ZERO, &rows).expect("a lessor's own rows are consistent");
-        Self { epoch: Some(0), number: 0, is_converted: true, ..self }
+        let conversion = Conversion { awaits_takeover: true, lets_retired_attach: true };
+        Self { epoch: Some(0), number: 0, conversion, ..self }
     }
 
     /// Applies a takeover. Returns false if the host has delivered that index before.
@@ -51,7 +58,7 @@ impl State {
         if is_new {
             self.epoch = Some(index);
             self.number = 0;
-            self.is_converted = false;
+            self.conversion.awaits_takeover = false;
         }
         is_new
     }
@@ -87,35 +94,31 @@ impl State {
     pub(super) fn snapshot(&self) -> Option<Vec<u8>> {
         let epoch = self.epoch?;
         let Snapshot { leases, items } = self.lessor.snapshot();
-        let is_recovered = self.is_converted || leases.iter().any(LeaseRecord::is_retired);
+        let has_retired = leases.iter().any(LeaseRecord::is_retired);
         let leases = leases.into_iter().map(|it| (it.id, it.ttl, it.remaining)).collect();
         let saved = Saved { epoch, number: self.number, issued: self.issued, leases, items };
-        Some(if is_recovered {
-            format::encode_recovered(&saved, self.is_converted)
-        } else {
-            format::encode(&saved)
-        })
+        Some(format::encode_state(&saved, self.conversion, has_retired))
     }
 
     pub(super) fn header(&self) -> Vec<u8> {
         let digest = self.lessor.digest().as_u64();
         let header = Header { epoch: self.epoch, number: self.number, issued: self.issued, digest };
-        if self.is_converted {
-            format::encode_recovered(&header, true)
-        } else {
-            format::encode(&header)
-        }
+        format::encode_state(&header, self.conversion, false)
     }
 
-    pub(super) fn from_snapshot(config: &Config, bytes: &[u8]) -> Result<Self, FormatError> {
-        let (saved, is_converted) = format::decode_state(bytes)?;
+    pub(super) fn from_snapshot(
+        config: &Config,
+        bytes: Option<&[u8]>,
+    ) -> Result<Self, FormatError> {
+        let Some(bytes) = bytes else { return Ok(Self::new(config)) };
+        let (saved, conversion) = format::decode_state(bytes)?;
         let Saved { epoch, number, issued, leases, items } = saved;
         let leases = leases
             .into_iter()
             .map(|(id, ttl, remaining)| LeaseRecord { id, ttl, remaining })
             .collect();
         let lessor = recover(config, &Snapshot { leases, items }).ok_or(FormatError::Corrupt)?;
-        Ok(Self { lessor, epoch: Some(epoch), number, issued, is_converted })
+        Ok(Self { lessor, epoch: Some(epoch), number, issued, conversion })
     }
 
     pub(super) fn from_rows(
@@ -123,19 +126,19 @@ impl State {
         header: Option<&[u8]>,
         rows: &Snapshot,
     ) -> Result<Self, FormatError> {
-        let (header, is_converted) =
+        let (header, conversion) =
             header.map(format::decode_state).transpose()?.unwrap_or_default();
         let Header { epoch, number, issued, digest } = header;
         let lessor = recover(config, rows).filter(|lessor| lessor.digest().as_u64() == digest);
         let lessor = lessor.ok_or(FormatError::RowsDiffer)?;
-        Ok(Self { lessor, epoch, number, issued, is_converted })
+        Ok(Self { lessor, epoch, number, issued, conversion })
     }
 
     fn write(&mut self, now: Instant, index: LogIndex, write: Write) -> Result<Response, Error> {
         match write {
             Write::Grant { id, ttl } => {
                 let id = id.unwrap_or_else(|| self.issue_id());
-                self.lessor.apply(now, Command::Grant { id, ttl })?;
+                self.lessor.apply_logged_grant(now, id, ttl)?;
                 Ok(Response::Granted { id, ttl, index })
             }
             Write::Revoke { id } => {

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use super::Lessor;
 use super::partial::Partial;
-use crate::{Command, Effect, Error, Instant, Item, LeaseId, Write};
+use crate::{Command, Effect, Error, Instant, Item, LeaseId, Ttl, Write};
 
 impl Lessor {
     /// Applies a command of the replicated log. It changes the replicated state in the same way, with the
@@ -15,7 +15,8 @@ impl Lessor {
     /// A rejection, which is the same on every member and changes nothing:
     /// - [`Error::LeaseExists`], [`Error::TtlTooLarge`] for a grant;
     /// - [`Error::LeaseNotFound`] for a revoke, an attach, a detach, a claim or a host command;
-    /// - [`Error::ItemHeld`] for a claim.
+    /// - [`Error::ItemHeld`] for a claim;
+    /// - [`Error::NotPrimary`] for any command, during [the wait after a recovery](Self::recovery_wait).
     #[inline]
     pub fn apply(&mut self, now: Instant, command: Command) -> Result<(), Error> {
         let mut done = self.begin(now, command)?;
@@ -44,6 +45,9 @@ impl Lessor {
     /// If another command is not done yet.
     pub fn begin(&mut self, now: Instant, command: Command) -> Result<bool, Error> {
         assert!(self.partial.is_none(), "a command is partly applied; call `resume_apply` first");
+        if self.recovery.is_some() {
+            return Err(Error::NotPrimary);
+        }
         self.set_clock(now);
         self.moved_from.clear();
         match command {
@@ -103,6 +107,23 @@ impl Lessor {
     #[must_use]
     pub fn is_applying(&self) -> bool {
         self.partial.is_some()
+    }
+
+    /// Applies a grant that is in a log. Releases up to 0.2.1 propose one for a retired lease, and replace that lease,
+    /// so every member must do the same. Later ones refuse it before it is proposed.
+    pub(crate) fn apply_logged_grant(
+        &mut self,
+        now: Instant,
+        id: LeaseId,
+        ttl: Ttl,
+    ) -> Result<(), Error> {
+        match self.apply(now, Command::Grant { id, ttl }) {
+            Err(Error::LeaseExists) if self.is_retired(id) => {
+                self.apply(now, Command::Revoke { id })?;
+                self.apply(now, Command::Grant { id, ttl })
+            }
+            result => result,
+        }
     }
 
     /// The leases that lost items in the last chunk.

@@ -21,6 +21,7 @@ impl Lessor {
             checkpoint_interval: config.checkpoint_interval.max(SHORTEST_INTERVAL),
             revoke_rate,
             chunk_size: config.chunk_size.get() as usize,
+            lock_ttl: config.lock_ttl,
             now: Instant::ZERO,
             primary: false,
             hold_expired: false,
@@ -34,6 +35,7 @@ impl Lessor {
             effects: VecDeque::new(),
             partial: None,
             listed_by_expiry: Instant::ZERO,
+            recovery: None,
         }
     }
 }

@@ -3,12 +3,14 @@
 //! Every input is a call that carries the host's time, and every output is an [`Effect`]. A primary has exactly one
 //! deadline for each lease; a member that is not primary has none.
 
+use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use self::partial::Partial;
 use self::rate_limit::RateLimit;
+use self::recovery::Recovery;
 use self::smoothing::{may_pile_up, spread};
 use self::table::Table;
 use self::table::index::Found;
@@ -16,8 +18,9 @@ use self::table::row::{Row, WaitingRenew};
 use self::timer::due::Due;
 use self::timer::wheel::Wheel;
 use self::timer_source::{Checkpoints, Expiries};
+use crate::types::retirement::recovery_wait;
 use crate::{
-    Checkpoint, Command, Digest, Effect, Error, ExpiredBatch, Input, Instant, Item, Lease, LeaseId,
+    Checkpoint, Digest, Effect, Error, ExpiredBatch, Input, Instant, Item, Lease, LeaseId,
     LeaseRecord, RangeDelete, Snapshot, SnapshotError, Ticket, Ttl, Write,
 };
 
@@ -33,6 +36,7 @@ mod partial;
 mod rate_limit;
 #[cfg(feature = "recording")]
 mod record;
+mod recovery;
 mod smoothing;
 mod table;
 mod timer;
@@ -70,6 +74,7 @@ pub struct Lessor {
     revoke_rate: usize,
     /// The maximum number of items processed per step.
     chunk_size: usize,
+    lock_ttl: Option<Duration>,
     now: Instant,
     primary: bool,
     hold_expired: bool,
@@ -86,6 +91,8 @@ pub struct Lessor {
     partial: Option<Partial>,
     /// The time of the last listing by expiry.
     listed_by_expiry: Instant,
+    /// The wait after an announced recovery. This member is not primary meanwhile.
+    recovery: Option<Box<Recovery>>,
 }
 
 impl Lessor {
@@ -226,9 +233,13 @@ impl Lessor {
     /// Promoting a primary again only moves deadlines later. It does not change leases that have expired
     /// and wait for their revoke.
     ///
-    /// The host must have applied every entry of earlier terms first.
+    /// The host must have applied every entry of earlier terms first. After an [announced
+    /// recovery](Snapshot::announce_recovery), the promotion takes effect at a later timeout.
     pub fn promote(&mut self, now: Instant, extend: Duration) {
         self.set_clock(now);
+        if self.recovery.is_some() {
+            return self.promote_after_wait(extend);
+        }
         let now = self.now;
         let again = core::mem::replace(&mut self.primary, true);
         let start = now.saturating_add(extend);
@@ -283,6 +294,9 @@ impl Lessor {
     pub fn demote(&mut self, now: Instant) {
         self.set_clock(now);
         self.primary = false;
+        if let Some(recovery) = &mut self.recovery {
+            recovery.handle_demoted();
+        }
         self.expiries = Wheel::new();
         self.checkpoints = Wheel::new();
         let effects = &mut self.effects;
@@ -325,6 +339,8 @@ impl Lessor {
         if self.primary {
             self.emit_expired();
             self.emit_checkpoints();
+        } else if self.recovery_timeout().is_some_and(|at| at <= self.now) {
+            self.count_wait();
         }
     }
 
@@ -341,7 +357,8 @@ impl Lessor {
             && !(self.is_listed_by_expiry() && self.table.by_expiry().is_some());
         // Due immediately, even if the clock stepped back.
         let order = (by_id || by_expiry).then_some(Instant::ZERO);
-        expired.into_iter().chain(checkpoint).chain(order).min()
+        let next = if self.primary { expired } else { self.recovery_timeout() };
+        next.into_iter().chain(checkpoint).chain(order).min()
     }
 
     /// Returns the next effect, which the host must execute.
@@ -361,7 +378,13 @@ impl Lessor {
     pub fn recover(&mut self, now: Instant, snapshot: &Snapshot) -> Result<(), SnapshotError> {
         let mut table = self.table.emptied(snapshot.leases.len());
         let mut digest = Digest::default();
+        let mut recovery = None;
         for record in &snapshot.leases {
+            if record.is_announcement() {
+                let length = recovery_wait(self.lock_ttl, &snapshot.leases);
+                recovery = Some(Box::new(Recovery::new(record, length)));
+                continue;
+            }
             if record.ttl > Ttl::MAX || record.checkpoint() > Some(record.ttl) {
                 return Err(SnapshotError::TtlOutOfRange(record.id));
             }
@@ -384,6 +407,7 @@ impl Lessor {
         self.partial = None;
         self.table = table;
         self.digest = digest;
+        self.recovery = recovery;
         Ok(())
     }
 
@@ -391,6 +415,7 @@ impl Lessor {
     #[must_use]
     pub fn snapshot(&self) -> Snapshot {
         let mut leases: Vec<LeaseRecord> = self.table.rows().iter().map(Row::record).collect();
+        leases.extend(self.recovery.as_ref().map(|recovery| recovery.announcement()));
         leases.sort_unstable_by_key(|record| record.id);
         let mut items = Vec::with_capacity(self.table.items());
         for row in self.table.rows() {
@@ -476,9 +501,8 @@ impl Lessor {
         holders
     }
 
-    /// Whether a lease exists, and no recovery has retired it.
-    pub(crate) fn is_current(&self, id: LeaseId) -> bool {
-        self.table.find(id).is_some_and(|slot| !self.table.row(slot).record().is_retired())
+    pub(crate) fn exists(&self, id: LeaseId) -> bool {
+        self.table.find(id).is_some()
     }
 
     /// Whether a lease has expired and waits for its revoke.
@@ -507,7 +531,7 @@ impl Lessor {
             return Err(Error::TtlTooLarge);
         }
         let expiry = if self.primary { ttl.after(self.now) } else { Instant::MAX };
-        let Some(vacant) = self.table.vacancy(id) else { return self.replace_retired(id, ttl) };
+        let vacant = self.table.vacancy(id).ok_or(Error::LeaseExists)?;
         let record = LeaseRecord { id, ttl, remaining: None };
         self.digest.add_lease(&record);
         // Push before writing to the table: copying the effect stalls until all earlier stores reach the cache.
@@ -521,16 +545,6 @@ impl Lessor {
             }
         }
         Ok(())
-    }
-
-    /// Grants an ID that is in use. The client of a retired lease was told that it is gone, so its ID is free.
-    #[cold]
-    fn replace_retired(&mut self, id: LeaseId, ttl: Ttl) -> Result<(), Error> {
-        if self.is_current(id) {
-            return Err(Error::LeaseExists);
-        }
-        self.apply(self.now, Command::Revoke { id })?;
-        self.apply(self.now, Command::Grant { id, ttl })
     }
 
     /// Removes a lease whose items are deleted already.

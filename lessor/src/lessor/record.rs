@@ -4,10 +4,14 @@ use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{Lessor, Partial, Table, Wheel};
+use crate::SnapshotError;
 use crate::recording::state as record;
 
 impl Serialize for Lessor {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        if self.recovery.is_some() {
+            return Err(serde::ser::Error::custom(SnapshotError::Announced));
+        }
         let record = record::Lessor {
             retry_interval: self.retry_interval,
             checkpoint_interval: self.checkpoint_interval,
@@ -42,6 +46,9 @@ impl<'de> Deserialize<'de> for Lessor {
             checkpoint_interval: record.checkpoint_interval,
             revoke_rate: record.revoke_rate,
             chunk_size: record.chunk_size,
+            // Only a member's lessor is recorded, which never waits.
+            lock_ttl: None,
+            recovery: None,
             now: record.now,
             primary: record.primary,
             hold_expired: record.hold_expired,

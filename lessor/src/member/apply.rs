@@ -3,6 +3,7 @@
 use alloc::vec::Vec;
 
 use super::Member;
+use super::constructor::recover;
 use super::proposals::Success;
 use crate::{
     Change, Command, Entry, Error, Instant, LogIndex, Proposal, RequestError, Response,
@@ -76,7 +77,11 @@ impl Member {
             #[cfg(feature = "metrics")]
             let granted = super::stats::ttl_if_granted(&command);
             let decides_on = command.decides_on();
-            let result = self.lessor.begin(now, command);
+            let result = if let Command::Grant { id, ttl } = command {
+                self.lessor.apply_logged_grant(now, id, ttl).map(|()| true)
+            } else {
+                self.lessor.begin(now, command)
+            };
             self.outbox.touch_items(self.lessor.moved_from(), entry.index);
             #[cfg(feature = "metrics")]
             self.stats.granted.extend(granted.filter(|_| result.is_ok()));
@@ -107,7 +112,7 @@ impl Member {
             return Ok(());
         }
         self.step_down(now);
-        self.lessor.recover(now, &state.snapshot)?;
+        recover(&mut self.lessor, now, &state.snapshot)?;
         let before = self.applied();
         self.queue.handle_snapshot(state.applied);
         self.outbox.touch_everything(state.applied);

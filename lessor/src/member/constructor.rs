@@ -9,7 +9,7 @@ use super::proposals::Proposals;
 use super::read_index::ReadIndex;
 use super::renewals::Renewals;
 use super::{Member, Settings, SubscriberHold};
-use crate::{Config, Instant, Lessor, SnapshotError, StateAt};
+use crate::{Config, Instant, Lessor, Snapshot, SnapshotError, StateAt};
 
 impl Member {
     /// Creates a member with the state of its backend. It starts as a follower without a leader.
@@ -19,7 +19,7 @@ impl Member {
     /// The first inconsistency in the stored state.
     pub fn new(config: &Config, stored: &StateAt) -> Result<Self, SnapshotError> {
         let mut lessor = Lessor::new(config);
-        lessor.recover(Instant::ZERO, &stored.snapshot)?;
+        recover(&mut lessor, Instant::ZERO, &stored.snapshot)?;
         Ok(Self {
             lessor,
             leadership: Leadership::default(),
@@ -45,4 +45,16 @@ impl Member {
             stopped: false,
         })
     }
+}
+
+/// The wait after a recovery changes the state without a log entry, so it must be over before a member has that state.
+pub(super) fn recover(
+    lessor: &mut Lessor,
+    now: Instant,
+    snapshot: &Snapshot,
+) -> Result<(), SnapshotError> {
+    if snapshot.is_announced() {
+        return Err(SnapshotError::Announced);
+    }
+    lessor.recover(now, snapshot)
 }

@@ -56,11 +56,14 @@ impl Member {
         }
     }
 
-    /// The leases with a renew that arrived before their deadline and awaits its ReadIndex.
+    /// The leases with a renew that arrived before their deadline and awaits its ReadIndex. That of a retired lease will
+    /// be refused, so it keeps nothing.
     fn renewed_in_time(&self) -> BTreeSet<LeaseId> {
         let renews = self.read_index.renews();
         renews
-            .filter(|&(id, received)| Some(received) < self.expiry(id))
+            .filter(|&(id, received)| {
+                Some(received) < self.expiry(id) && !self.lessor.is_retired(id)
+            })
             .map(|(id, _)| id)
             .collect()
     }

@@ -31,7 +31,7 @@ impl Member {
         match request {
             // The ID is in use at this member, so serve the grant as a read. If it were proposed, it could follow a
             // revoke in flight for the old lease, and a retry of that revoke would then end the new lease.
-            Request::Grant { id: Some(id), .. } if self.lessor.is_current(id) => {
+            Request::Grant { id: Some(id), .. } if self.lessor.exists(id) => {
                 self.queue_read(caller, request);
             }
             Request::Grant { id, ttl } => {
@@ -41,7 +41,7 @@ impl Member {
                 self.propose(deadline, Command::Grant { id, ttl }, Some((ticket, granted)));
             }
             // The lease exists, so this is served as a read too, for the same reason.
-            Request::GrantOnce { request: of, .. } if self.lessor.is_current(of.lease()) => {
+            Request::GrantOnce { request: of, .. } if self.lessor.exists(of.lease()) => {
                 self.queue_read(caller, request);
             }
             Request::GrantOnce { request, ttl } => {
@@ -146,12 +146,12 @@ impl Member {
                 let after = holder.map_or(self.outbox.detached(), |id| self.outbox.touched(id));
                 (Response::LeaseOf(holder), after)
             }
-            Request::Grant { id: Some(id), .. } if self.lessor.is_current(id) => {
+            Request::Grant { id: Some(id), .. } if self.lessor.exists(id) => {
                 let after = self.outbox.touched(id);
                 let exists = Err(Error::LeaseExists.into());
                 return self.outbox.answer(ticket, exists, after, deadline);
             }
-            Request::GrantOnce { request: of, .. } if self.lessor.is_current(of.lease()) => {
+            Request::GrantOnce { request: of, .. } if self.lessor.exists(of.lease()) => {
                 // The response reports the applied index, which must be durable.
                 return self.outbox.answer(
                     ticket,
@@ -197,6 +197,10 @@ impl Member {
     /// The response to an idempotent grant whose lease already exists.
     pub(super) fn existing_grant(&self, id: LeaseId) -> Result<Response, RequestError> {
         let found = self.lessor.lookup(id).ok_or(Error::LeaseNotFound)?;
+        // A success would promise a lease that the caller can renew.
+        if self.lessor.is_retired(id) {
+            return Err(Error::LeaseExists.into());
+        }
         Ok(Response::Granted { id, ttl: found.record.ttl, index: self.applied() })
     }
 

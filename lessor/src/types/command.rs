@@ -17,7 +17,7 @@ use crate::{Instant, Item, LeaseId, Ticket, Ttl};
 pub enum Command {
     /// Creates a lease.
     Grant {
-        /// The ID, which must be free. A lease that a recovery has retired is revoked first.
+        /// The ID, which must be free.
         id: LeaseId,
         /// Its TTL, at most [`Ttl::MAX`].
         ttl: Ttl,

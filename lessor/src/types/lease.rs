@@ -352,7 +352,8 @@ pub struct LeaseRecord {
     /// The time that was left at the last checkpoint since the last renew, if there was one.
     ///
     /// A store must keep this as it is, in 64 bits. In a [`Snapshot`] or a [`Write`](crate::Write), a value above
-    /// [`Ttl::MAX`] marks a lease that a recovery has retired. Lookups never show that mark.
+    /// [`Ttl::MAX`] marks a lease that a recovery has retired, or [an announcement](Self::is_announcement). Lookups never
+    /// show either.
     pub remaining: Option<Ttl>,
 }
 

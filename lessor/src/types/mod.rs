@@ -10,7 +10,7 @@ pub(crate) mod log;
 pub(crate) mod parse_error;
 pub(crate) mod request;
 pub(crate) mod request_id;
-mod retirement;
+pub(crate) mod retirement;
 pub(crate) mod ticket;
 pub(crate) mod time;
 pub(crate) mod transaction;

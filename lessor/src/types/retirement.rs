@@ -5,14 +5,19 @@
 //! - The engine **waits** before it serves, until such a client has given up its session.
 //! - The recovered leases are **retired**: they keep their items until they expire, but cannot be renewed. So a client
 //!   that outlasts the wait learns of its loss at its next renew, and a lock whose release was lost ends.
+//!
+//! Until the wait is over, the store holds an *announcement*. It has the form of a lease's row, so every store keeps it
+//! and every wrapper passes it on. It is no part of the replicated state, or of the digest.
 
 use core::time::Duration;
 
-use crate::{Config, LeaseRecord, Ttl};
+use crate::{LeaseId, LeaseRecord, Snapshot, Ttl};
 
 /// The bit of [`LeaseRecord::remaining`] that marks a retired lease. Every store keeps that number already, so none
 /// needs a new column. The bit is above [`Ttl::MAX`], and the sum is exact in JSON.
 const RETIRED: u64 = 1 << 48;
+/// The bit that marks an announcement. The lower bits count the milliseconds that the engine has waited.
+const ANNOUNCED: u64 = 1 << 49;
 
 /// A session may be newer than the recovered state, so the wait covers at least the default TTL of etcd's sessions.
 const MIN_LOCK_TTL: Ttl = Ttl::from_secs(60);
@@ -21,13 +26,75 @@ const MAX_LOCK_TTL: Ttl = Ttl::from_secs(300);
 /// etcd's Go client checks its deadlines once a second.
 const MARGIN: Duration = Duration::from_secs(2);
 
+impl Snapshot {
+    /// Announces that this state is an older copy, which may lack a lock that a client still holds. Call it before
+    /// [`Lessor::recover`](crate::Lessor::recover). The next [`promote`](crate::Lessor::promote) then takes effect
+    /// only after [the wait](crate::Config::lock_ttl), and retires every lease.
+    ///
+    /// It adds one row to [`leases`](Self::leases), which the lessor stores and deletes by its usual writes. So a
+    /// restart during the wait needs no second announcement. The digest stays the same.
+    ///
+    /// ```
+    /// use std::time::Duration;
+    /// use lessor::{Config, Instant, Lessor, Snapshot};
+    ///
+    /// let mut snapshot = Snapshot::default();
+    /// snapshot.announce_recovery();
+    /// let mut lessor = Lessor::new(&Config::default());
+    /// lessor.recover(Instant::ZERO, &snapshot)?;
+    /// lessor.promote(Instant::ZERO, Duration::ZERO);
+    /// assert!(!lessor.is_primary());
+    /// lessor.handle_timeout(Instant::from_secs(62));
+    /// assert!(lessor.is_primary());
+    /// # Ok::<(), lessor::SnapshotError>(())
+    /// ```
+    pub fn announce_recovery(&mut self) {
+        self.announce(Duration::ZERO);
+    }
+
+    /// Adds or replaces the announcement, under the highest ID that no lease has, and returns it.
+    pub(crate) fn announce(&mut self, waited: Duration) -> LeaseRecord {
+        self.leases.retain(|row| !row.is_announcement());
+        self.leases.sort_unstable();
+        let mut free = i64::MAX;
+        let mut position = self.leases.len();
+        while position > 0 && self.leases[position - 1].id.get() == free {
+            free -= 1;
+            position -= 1;
+        }
+        let id = LeaseId::new(free).expect("there are fewer than 2^63 leases");
+        let announcement = LeaseRecord::announcement(id, waited);
+        self.leases.insert(position, announcement);
+        announcement
+    }
+
+    pub(crate) fn is_announced(&self) -> bool {
+        self.leases.iter().any(LeaseRecord::is_announcement)
+    }
+}
+
 impl LeaseRecord {
+    /// Whether this row [announces a recovery](Snapshot::announce_recovery), and so is no lease.
+    #[must_use]
+    pub fn is_announcement(&self) -> bool {
+        self.remaining.map_or(0, Ttl::as_millis) / ANNOUNCED == 1
+    }
+
+    pub(crate) fn announcement(id: LeaseId, waited: Duration) -> Self {
+        let waited = Ttl::from(waited).min(Ttl::MAX).as_millis();
+        Self { id, ttl: Ttl::from_secs(1), remaining: Some(Ttl::from_millis(ANNOUNCED + waited)) }
+    }
+
+    /// How long the engine has waited since this announcement.
+    pub(crate) fn waited(&self) -> Duration {
+        Duration::from_millis(self.remaining.map_or(0, Ttl::as_millis) % ANNOUNCED)
+    }
+
     pub(crate) fn is_retired(&self) -> bool {
         self.mark() != 0
     }
 
     /// The checkpoint goes too, because the recovery may have lost a later renew.
-    #[cfg(any(feature = "epoch", feature = "redb"))]
     pub(crate) fn retired(self) -> Self {
         Self { remaining: Some(Ttl::from_millis(RETIRED)), ..self }
     }
@@ -47,15 +114,12 @@ impl LeaseRecord {
     }
 }
 
-impl Config {
-    /// How long an engine waits before it serves these recovered leases.
-    #[cfg_attr(not(any(feature = "epoch", feature = "redb")), expect(dead_code))]
-    pub(crate) fn recovery_wait(&self, leases: &[LeaseRecord]) -> Duration {
-        let ttls = leases.iter().map(|lease| lease.ttl).filter(|ttl| *ttl <= MAX_LOCK_TTL);
-        match self.lock_ttl.unwrap_or_else(|| ttls.fold(MIN_LOCK_TTL, Ttl::max).into()) {
-            Duration::ZERO => Duration::ZERO,
-            lock_ttl => lock_ttl.saturating_add(MARGIN),
-        }
+/// How long an engine waits before it serves these recovered leases. `lock_ttl` is the setting.
+pub(crate) fn recovery_wait(lock_ttl: Option<Duration>, leases: &[LeaseRecord]) -> Duration {
+    let ttls = leases.iter().map(|lease| lease.ttl).filter(|ttl| *ttl <= MAX_LOCK_TTL);
+    match lock_ttl.unwrap_or_else(|| ttls.fold(MIN_LOCK_TTL, Ttl::max).into()) {
+        Duration::ZERO => Duration::ZERO,
+        lock_ttl => lock_ttl.saturating_add(MARGIN),
     }
 }
 

@@ -71,6 +71,7 @@ impl SimBackend {
 impl Backend for SimBackend {
     fn load(&mut self) -> Result<Stored, BackendError> {
         let stored = self.land_late_commit(true).and_then(|()| self.store.load());
+        let stored = stored.map(super::reopen::without_announcement);
         let has_data = stored.is_ok() && self.shared.world().scenario().has_host_commands();
         let data = has_data.then(|| self.host_data()).flatten();
         self.shared.update(|world| match &stored {

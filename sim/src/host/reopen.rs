@@ -33,7 +33,13 @@ pub(super) fn open(disk: &FaultyDisk, has_commands: bool) -> Result<RedbBackend,
 }
 
 pub(super) fn load(store: &mut RedbBackend) -> Result<(Stored, Option<HostData>), BackendError> {
-    Ok((store.load()?, HostData::decode(&store.host_state()?)))
+    Ok((without_announcement(store.load()?), HostData::decode(&store.host_state()?)))
+}
+
+/// A simulated `rebuild` neither waits nor retires.
+pub(super) fn without_announcement(mut stored: Stored) -> Stored {
+    stored.snapshot.leases.retain(|row| !row.is_announcement());
+    stored
 }
 
 fn recover(mut store: RedbBackend, disk: &FaultyDisk) -> Result<Recovered, HostError> {

@@ -125,9 +125,7 @@ async fn run(command: Command) -> Result<ExitCode, Failure> {
             if salvage {
                 println!("{}: {left}", store.display());
             }
-            if left.may_lack_writes {
-                println!("{WAIT_FOR_HOLDERS}");
-            }
+            println!("{WAIT_FOR_HOLDERS}");
         }
     }
     Ok(ExitCode::SUCCESS)

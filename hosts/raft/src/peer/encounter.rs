@@ -82,6 +82,11 @@ impl Peer {
     fn meet(&mut self, from: MemberId, encounter: Encounter) -> Result<(), RaftError> {
         let verdict = decide(encounter);
         let mut warning = warning(encounter);
+        let Side { standing, stake } = encounter.other;
+        let may_have_locks = standing >= Standing::Electing || stake > Stake::Nothing;
+        if may_have_locks && matches!(verdict, Verdict::Wait | Verdict::Yield) {
+            self.restart_holder_wait();
+        }
         let stops = match verdict {
             Verdict::Warn => {
                 if encounter.is_split() {
@@ -124,7 +129,6 @@ impl Peer {
     fn stand_back(&mut self, verdict: Verdict) -> bool {
         let until = self.evidence_deadline();
         self.admission.waits_until = until;
-        self.founding.rival_met_at = self.now;
         if self.leads() {
             self.node.raft.become_follower(self.node.raft.term, INVALID_ID);
             self.track_leadership();

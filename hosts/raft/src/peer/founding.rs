@@ -6,8 +6,9 @@ use lessor::{Command, MemberId};
 use raft::eraftpb::Message;
 use tracing::warn;
 
+use super::Peer;
 use super::bootstrap::INITIAL_BASE;
-use super::{Peer, Tick};
+use super::holder_wait::HolderWait;
 use crate::lineage::Lineage;
 use crate::storage::origin::Origin;
 use crate::storage::stakes::Stakes;
@@ -28,10 +29,7 @@ pub(crate) struct Founding {
     /// Whether this restored store has an index that no other founder's store has.
     pub(crate) has_unique_index: bool,
     pub(crate) requires_all: bool,
-    /// How long the old group's clients may rely on locks that the recovered store lacks.
-    pub(crate) holder_wait: Tick,
-    /// When this process last stood back for a rival, which may have served until then.
-    pub(super) rival_met_at: Tick,
+    pub(crate) holders: HolderWait,
     /// Granted pre-votes. They are held back from raft-rs until every founder has granted one.
     grants: BTreeMap<u64, Message>,
 }
@@ -57,15 +55,23 @@ impl Peer {
         }
     }
 
-    pub(super) fn warn_of_absent_founders(&self) {
+    /// The founders that the first election still lacks, as `ID=ADDRESS`, or as `ID` if the address is unknown.
+    pub(super) fn absent_founders(&self) -> Vec<String> {
+        if !self.needs_all_founders() {
+            return Vec::new();
+        }
         let addresses = &self.founding.addresses;
         let describe = |id| match addresses.get(&MemberId(id)) {
             Some(address) => format!("{id}={address}"),
             None => id.to_string(),
         };
         let absent = self.other_voters().filter(|id| !self.contacts.is_heard(self.now, *id));
-        let absent = Vec::from_iter(absent.map(describe)).join(" ");
-        if absent.is_empty() || !self.needs_all_founders() {
+        absent.map(describe).collect()
+    }
+
+    pub(super) fn warn_of_absent_founders(&self) {
+        let absent = self.absent_founders().join(" ");
+        if absent.is_empty() {
             return;
         }
         let alternative = match self.founding.origin {
@@ -78,14 +84,6 @@ impl Peer {
             absent,
             "the first election needs every founder; start all of them. If one exits, its message says why{alternative}"
         );
-    }
-
-    /// Whether a recovered member stays out of the first election, until the holders of lost locks have given up. That
-    /// election needs every founder, so the wait counts from the last one's start, when the old group has stopped.
-    pub(super) fn waits_for_holders(&self) -> bool {
-        let Founding { origin, holder_wait, rival_met_at, .. } = self.founding;
-        self.now - rival_met_at < holder_wait
-            && origin.is_some_and(|origin| origin.index == self.node.store().last())
     }
 
     /// A member that founds a group alone may have been recovered by mistake, or have lost its store. So its first

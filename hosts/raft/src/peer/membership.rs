@@ -140,6 +140,7 @@ impl Peer {
             state: self.state(),
             last_term: Term(self.node.raft.raft_log.last_term()),
             last_index: LogIndex(self.node.raft.raft_log.last_index()),
+            wait: self.wait(),
         }
     }
 
@@ -312,7 +313,7 @@ impl Peer {
         leader.ok_or(GroupError::NotLeader { leader: self.known_leader() })
     }
 
-    fn known_leader(&self) -> Option<MemberId> {
+    pub(super) fn known_leader(&self) -> Option<MemberId> {
         match role(&self.node, self.leader.as_ref()) {
             Role::Leader { .. } => Some(self.settings.member),
             Role::Follower { leader } => leader,

@@ -40,6 +40,7 @@ mod contacts;
 mod election;
 mod encounter;
 mod founding;
+mod holder_wait;
 mod inspection;
 mod leadership;
 mod membership;
@@ -128,6 +129,9 @@ impl Peer {
         let config = raft::Config {
             id: settings.member.0,
             election_tick: settings.election_ticks as usize,
+            // `ElectionTimer` ignores the timeout that raft-rs draws. In this range a draw is never rejected, so the
+            // thread's generator reseeds at the same moment in each replay, also where a simulator cannot seed it.
+            max_election_tick: (settings.election_ticks as usize).saturating_add(usize::MAX >> 2),
             heartbeat_tick: 1,
             applied: applied.0.max(base.0),
             check_quorum: true,
@@ -172,6 +176,7 @@ impl Peer {
             largest_message: 0,
         };
         peer.announce_stores();
+        peer.start_holder_wait();
         match first_event {
             // The lease store must not apply an entry of a log that is not yet durable.
             Some(event) if is_new => peer.persistence.defer().event = Some(event),
@@ -207,6 +212,7 @@ impl Peer {
             );
         }
         self.update_standing();
+        self.count_holder_wait();
         if self.persistence.has_started() && now >= self.next_gossip {
             self.next_gossip = now + timeout.div_ceil(3);
             self.gossip();

@@ -91,7 +91,7 @@ pub fn strip_log(store: RedbBackend) -> Result<LogIndex, LogError> {
         backup: None,
         is_advanced: false,
     };
-    disk::delete(&database, &origin, true)?;
+    disk::delete(&database, &origin)?;
     Ok(applied)
 }
 

@@ -15,11 +15,12 @@
 //! | `journal` | [`Label`], postcard; missing if the tables have all entries | 3 |
 
 use std::io;
+use std::time::Duration;
 
 use lessor::backend::RedbBackend;
 use lessor::{LogIndex, MemberId};
 use protobuf::{CodedInputStream, Message};
-use raft::eraftpb::{ConfState, Entry, EntryType, HardState, Snapshot, SnapshotMetadata};
+use raft::eraftpb::{ConfState, Entry, HardState, Snapshot, SnapshotMetadata};
 use redb::{
     Database, Durability, ReadableDatabase, ReadableTable, TableDefinition, TableError,
     WriteTransaction,
@@ -29,6 +30,7 @@ use super::journal::{self, Label, ReadError};
 use super::journal_file::JournalFile;
 use super::origin::Origin;
 use super::stakes::Stakes;
+use super::waited;
 use crate::RaftError;
 use crate::bar::{Bar, BarCause};
 use crate::codec::{to_postcard, to_protobuf};
@@ -74,6 +76,8 @@ pub(crate) struct Batch {
     pub(crate) directory: Option<Directory>,
     pub(crate) lineage: Option<Lineage>,
     pub(crate) stakes: Option<Stakes>,
+    /// The time waited for lock holders. `Some(None)` ends the wait.
+    pub(crate) waited: Option<Option<Duration>>,
     /// Compacts all entries up to this one.
     pub(crate) base: Option<(u64, u64)>,
     /// `Some(None)` deletes the key.
@@ -84,16 +88,6 @@ pub(crate) struct Batch {
     /// Drops all entries before appending.
     pub(super) clears: bool,
     pub(super) entries: Vec<Entry>,
-}
-
-impl Saved {
-    /// Whether no other member can have acknowledged a write: this one is the only voter, and has met no rival.
-    pub(crate) fn has_every_write(&self) -> bool {
-        let is_change = |it: &Entry| it.entry_type != EntryType::EntryNormal;
-        self.refused.is_none()
-            && self.voters.members.voters == [self.member.0]
-            && !self.entries.iter().any(|entry| entry.index > self.voters.at && is_change(entry))
-    }
 }
 
 impl Voters {
@@ -142,6 +136,7 @@ impl Batch {
             directory: None,
             lineage: None,
             stakes: None,
+            waited: None,
             is_optional: _,
             base: None,
             installing: None,
@@ -209,6 +204,10 @@ pub(crate) fn lift_bar(database: &Database, was_rehearsal: bool) -> Result<bool,
         meta.remove("refused")?;
         meta.remove("bar")?;
         meta.insert("stores", &*to_postcard(&stores))?;
+        // The rival may have served until now.
+        if matches!(bar.cause, BarCause::StillServing | BarCause::Superseded | BarCause::Diverged) {
+            waited::save(write, Some(Duration::ZERO))?;
+        }
         stakes.save(write)
     })?;
     Ok(true)
@@ -225,6 +224,7 @@ pub(crate) fn save(
         write_meta(write, member, batch, journal)?;
         batch.lineage.iter().try_for_each(|lineage| lineage.save(write))?;
         batch.stakes.iter().try_for_each(|stakes| stakes.save(write))?;
+        batch.waited.iter().try_for_each(|time| waited::save(write, *time))?;
         write_entries(write, batch)
     })
 }
@@ -451,19 +451,14 @@ fn extend(entries: &mut Vec<Entry>, base: u64, run: Vec<Entry>) -> Result<(), Ra
     Ok(())
 }
 
-/// Replaces the log of any member by a note of its origin.
-pub(crate) fn delete(
-    database: &Database,
-    origin: &Origin,
-    may_lack_writes: bool,
-) -> Result<(), RaftError> {
+/// Replaces the log of any member by a note of its origin, and announces a recovery.
+pub(crate) fn delete(database: &Database, origin: &Origin) -> Result<(), RaftError> {
     let lineage = Lineage::after_leaving(database, origin.index)?;
     commit(database, |write| {
         write.delete_table(META)?;
         write.delete_table(ENTRIES)?;
-        if may_lack_writes {
-            RedbBackend::mark_recovered(write, LogIndex(origin.index))?;
-        }
+        waited::save(write, None)?;
+        RedbBackend::mark_recovered(write, LogIndex(origin.index))?;
         lineage.save(write)?;
         origin.save(write)
     })

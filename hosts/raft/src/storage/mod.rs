@@ -19,3 +19,4 @@ pub(crate) mod stakes;
 pub(crate) mod store;
 #[cfg(test)]
 mod tests;
+pub(crate) mod waited;

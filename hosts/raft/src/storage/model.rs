@@ -21,6 +21,7 @@ pub(crate) struct Model {
     pub(crate) installing: Option<SnapshotMetadata>,
     pub(crate) lineage: Lineage,
     pub(crate) stakes: Option<Stakes>,
+    pub(crate) waited: Option<std::time::Duration>,
 }
 
 impl Model {
@@ -37,6 +38,7 @@ impl Model {
         replace(&mut self.lineage, batch.lineage.as_ref());
         self.stores = batch.stores.clone().or(self.stores.take());
         self.stakes = batch.stakes.clone().or(self.stakes.take());
+        self.waited = batch.waited.unwrap_or(self.waited);
     }
 
     pub(crate) fn last(&self) -> u64 {
@@ -80,6 +82,7 @@ impl From<Saved> for Model {
             installing,
             lineage: Lineage::default(),
             stakes: None,
+            waited: None,
         }
     }
 }

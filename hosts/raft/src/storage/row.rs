@@ -34,6 +34,11 @@ impl Row {
         Ok(())
     }
 
+    pub(super) fn delete(&self, write: &WriteTransaction) -> Result<(), redb::Error> {
+        write.delete_table(self.definition())?;
+        Ok(())
+    }
+
     pub(super) fn decode<T: DeserializeOwned>(&self, row: &[u8]) -> Result<T, RaftError> {
         let Self { table, format } = *self;
         if let Some(newer) = row.first().filter(|stored| **stored > format) {

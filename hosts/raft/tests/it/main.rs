@@ -6,6 +6,7 @@ mod forwarding;
 mod group;
 mod log_contract;
 mod membership;
+mod own_transport;
 mod processes;
 mod released;
 mod remote;

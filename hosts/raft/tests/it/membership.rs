@@ -142,7 +142,7 @@ async fn tokens_rise_after_a_lagging_member_leaves() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn standalone_engine_after_leave() {
-    for (members, may_lack_writes) in [(1, false), (3, true)] {
+    for members in [1, 3] {
         let mut group = Group::bootstrap(members).await;
         let (leader, _) = group.submit(grant(1)).await;
         for member in 1..=members {
@@ -157,9 +157,9 @@ async fn standalone_engine_after_leave() {
         let started = tokio::time::Instant::now();
         let config = lessor::Config::default().with_lock_ttl(lock_ttl);
         let engine = lessor::open(group.store(leader), config).await.unwrap();
-        assert!(!may_lack_writes || started.elapsed() > Duration::from_secs(2));
+        assert!(started.elapsed() > Duration::from_secs(2));
         assert!(engine.lookup(lease(1)).await.unwrap().is_some());
-        assert_eq!(engine.renew(lease(1)).await.is_err(), may_lack_writes);
+        assert!(engine.renew(lease(1)).await.is_err());
     }
 }
 

@@ -1,63 +1,60 @@
-//! The first start on a store that `lessor-raft` has recovered. None of this is a stable API.
+//! The announcement of a recovery, which this store keeps in `lessor.meta`, and loads as a row.
 
 use std::time::Duration;
 
-use redb::{Database, ReadableDatabase as _, WriteTransaction};
+use redb::{ReadTransaction, WriteTransaction};
 
 use super::RedbBackend;
-use super::error::redb_error;
-use super::tables::META;
-use crate::backend::{Backend as _, BackendError, Stored};
-use crate::{Change, Config, LogIndex, Transaction, Write};
+use super::tables::{META, MetaTable};
+use crate::backend::Stored;
+use crate::{Change, LogIndex, Transaction, Ttl, Write};
 
-/// The key in `lessor.meta` of the applied index at the last recovery. Any later entry outdates it.
+/// The applied index at the last announcement. Any later entry outdates it.
 const RECOVERED_AT: &str = "recovered_at";
+/// The milliseconds that engines have waited since then.
+const WAITED: &str = "recovery_waited";
 
-#[doc(hidden)]
 impl RedbBackend {
-    /// Notes that the state at `applied` may lack acknowledged writes.
+    /// Announces a recovery of the state at `applied`, in a transaction of `lessor-raft`. Not a stable API.
+    #[doc(hidden)]
     pub fn mark_recovered(write: &WriteTransaction, applied: LogIndex) -> Result<(), redb::Error> {
-        write.open_table(META)?.insert(RECOVERED_AT, applied.0)?;
+        let mut meta = write.open_table(META)?;
+        meta.insert(RECOVERED_AT, applied.0)?;
+        meta.remove(WAITED)?;
         Ok(())
     }
+}
 
-    /// Whether the state at `applied` was [marked](Self::mark_recovered).
-    pub fn is_recovered(database: &Database, applied: LogIndex) -> Result<bool, redb::Error> {
-        let marked = database.begin_read()?.open_table(META)?.get(RECOVERED_AT)?;
-        Ok(marked.is_some_and(|index| index.value() == applied.0))
+pub(super) fn load_announcement(
+    read: &ReadTransaction,
+    stored: &mut Stored,
+) -> Result<(), redb::Error> {
+    let meta = read.open_table(META)?;
+    if meta.get(RECOVERED_AT)?.is_some_and(|index| index.value() == stored.applied.0) {
+        let waited = meta.get(WAITED)?.map_or(0, |millis| millis.value());
+        stored.snapshot.announce(Duration::from_millis(waited));
     }
+    Ok(())
+}
 
-    /// Retires the leases of a recovered store, and returns how long its engine must wait before it serves. Any other
-    /// store is left as it is, and needs no wait.
-    pub fn retire_if_recovered(&mut self, config: &Config) -> Result<Duration, BackendError> {
-        let is_recovered = Self::is_recovered(&self.database, self.applied);
-        if !is_recovered.map_err(|error| redb_error(&self.path, "read", error))? {
-            return Ok(Duration::ZERO);
+/// Only the wait after a recovery writes rows without a log entry, so any deletion is that of its announcement.
+pub(super) fn save_announcement(
+    meta: &mut MetaTable<'_>,
+    transaction: &Transaction,
+) -> Result<(), redb::StorageError> {
+    if transaction.after != transaction.applied {
+        return Ok(());
+    }
+    for change in &transaction.changes {
+        if let Change::Write(Write::PutLease(row)) = change
+            && row.is_announcement()
+        {
+            meta.insert(RECOVERED_AT, transaction.applied.0)?;
+            meta.insert(WAITED, Ttl::from(row.waited()).as_millis())?;
+        } else if let Change::Write(Write::DeleteLease(_)) = change {
+            meta.remove(RECOVERED_AT)?;
+            meta.remove(WAITED)?;
         }
-        let mut stored = self.load()?;
-        let mut changes = Vec::new();
-        for lease in &mut stored.snapshot.leases {
-            stored.digest.remove_lease(lease);
-            *lease = lease.retired();
-            stored.digest.add_lease(lease);
-            changes.push(Change::Write(Write::PutLease(*lease)));
-        }
-        let wait = config.recovery_wait(&stored.snapshot.leases);
-        self.rewrite(stored, changes).map(|()| wait)
     }
-
-    /// Raises the applied index by at least one, and to at least `index`.
-    #[cfg(feature = "tokio")]
-    pub(crate) fn skip_to(&mut self, index: LogIndex) -> Result<(), BackendError> {
-        let stored = self.load()?;
-        self.rewrite(Stored { applied: index.max(stored.applied.next()), ..stored }, Vec::new())
-    }
-
-    /// Commits changes outside any log, and keeps their result for the next load.
-    fn rewrite(&mut self, result: Stored, changes: Vec<Change>) -> Result<(), BackendError> {
-        let Stored { applied, digest, .. } = result;
-        self.commit(Transaction { after: self.applied, applied, digest, reset: false, changes })?;
-        self.stored = Some(result);
-        Ok(())
-    }
+    Ok(())
 }

@@ -11,8 +11,8 @@ use crate::{Change, Digest, LeaseRecord, LogIndex, Ttl, Write};
 
 /// The newest format. It adds retired leases, and a store stays in format 1 until it gets one.
 pub(super) const FORMAT: u64 = 2;
-/// Keys: `format`, `applied`, `digest`, and optionally `id_salt` and `recovered_at`. Every future format must keep
-/// `format` here.
+/// Keys: `format`, `applied`, `digest`, and optionally `id_salt`, `recovered_at` and `recovery_waited`. Every future
+/// format must keep `format` here.
 pub(super) const META: TableDefinition<&str, u64> = TableDefinition::new("lessor.meta");
 /// Maps a lease ID to its TTL and the time that remained at the last checkpoint, both in milliseconds.
 pub(super) const LEASES: TableDefinition<i64, (u64, u64)> = TableDefinition::new("lessor.leases");
@@ -63,6 +63,8 @@ impl<'t> Tables<'t> {
 
     pub(super) fn apply(&mut self, change: &Change) -> Result<(), redb::Error> {
         match change {
+            // `lessor.meta` has it.
+            Change::Write(Write::PutLease(row)) if row.is_announcement() => {}
             Change::Write(Write::PutLease(LeaseRecord { id, ttl, remaining })) => {
                 let remaining = remaining.map_or(NONE, Ttl::as_millis);
                 self.leases()?.insert(id.get(), (ttl.as_millis(), remaining))?;

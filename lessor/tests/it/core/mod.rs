@@ -7,5 +7,6 @@ mod fuzzer;
 mod harness;
 mod manual;
 mod reads;
+mod recovery;
 mod values;
 mod words;

@@ -1,15 +1,20 @@
-//! `lessor::open` on a copy that was put back, and on a store that was recovered from a cluster.
+//! A copy that was put back, with and without an announcement, and a store that was recovered from a cluster.
 
 use std::fs::{self, File};
 use std::path::Path;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use flate2::read::GzDecoder;
-use lessor::backend::{Backend as _, RedbBackend};
-use lessor::driver::{CallError, Handle};
-use lessor::{Config, Error, Item, LeaseId, LogIndex, RequestId, Transaction};
+use lessor::backend::{
+    Backend, BackendError, MemoryBackend, RedbBackend, Stored, announce_recovery, await_recovery,
+};
+use lessor::driver::{CallError, Driver, DriverError, Handle, LocalLog, Runtime, TokioRuntime};
+use lessor::{
+    Config, Digest, Error, Item, LeaseId, LogIndex, Replica, ReplicaError, RequestId, Transaction,
+};
 use redb::{ReadableDatabase as _, TableDefinition};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 const SECOND: Duration = Duration::from_secs(1);
 const DAY: Duration = Duration::from_secs(86_400);
@@ -27,7 +32,7 @@ async fn token(path: &Path) -> LogIndex {
     token
 }
 
-/// Does what `lessor-raft leave` does to the store of one of several members.
+/// Does what `lessor-raft leave` does to the store of a member.
 fn mark_recovered(path: &Path) {
     let mut store = RedbBackend::open(path).unwrap();
     let applied = store.load().unwrap().applied;
@@ -109,14 +114,13 @@ async fn recovered_store_waits_once_and_retires_its_leases() {
     let leases = open(&path).await;
     let found = leases.lookup(chosen).await.unwrap().unwrap();
     assert_eq!((found.record.remaining, found.items), (None, vec![Item::from("key")]));
-    leases.revoke(revoked).await.unwrap();
-    leases.grant(Some(chosen), DAY).await.unwrap();
     assert_eq!(refusal(leases.grant(Some(chosen), DAY).await), Some(Error::LeaseExists));
-    assert_eq!(leases.lease_of("key").await.unwrap(), None);
-    assert_eq!(leases.grant_once(RequestId(1), DAY).await.unwrap().id, once);
-    for id in [chosen, once] {
-        leases.renew(id).await.unwrap();
-    }
+    assert_eq!(refusal(leases.grant_once(RequestId(1), DAY).await), Some(Error::LeaseExists));
+    leases.attach(chosen, ["more"]).await.unwrap();
+    assert_eq!(leases.lookup(chosen).await.unwrap().unwrap().items.len(), 2);
+    leases.revoke(revoked).await.unwrap();
+    leases.grant(Some(revoked), DAY).await.unwrap();
+    leases.renew(revoked).await.unwrap();
     for (secs, holder) in [(90, Some(session)), (2, None)] {
         sleep(secs * SECOND).await;
         assert_eq!(leases.lease_of("released").await.unwrap(), holder);
@@ -141,4 +145,154 @@ async fn open_format_2_store() {
         );
         assert_eq!(refusal(leases.renew(id).await), Some(Error::LeaseNotFound));
     }
+}
+
+/// A store that outlives its engines, and has only the methods that a `Backend` must have.
+#[derive(Clone, Default)]
+struct Shared(Arc<Mutex<MemoryBackend>>);
+
+impl Shared {
+    fn copy(&self) -> Self {
+        Self(Arc::new(Mutex::new(self.0.lock().unwrap().clone())))
+    }
+}
+
+impl Backend for Shared {
+    fn load(&mut self) -> Result<Stored, BackendError> {
+        self.0.lock().unwrap().load()
+    }
+
+    fn commit(&mut self, transaction: Transaction) -> Result<(), BackendError> {
+        self.0.lock().unwrap().commit(transaction)
+    }
+}
+
+/// A clock that does not know the date.
+struct Manual(TokioRuntime);
+
+impl Runtime for Manual {
+    fn now(&self) -> lessor::Instant {
+        self.0.now()
+    }
+
+    async fn sleep_until(&self, deadline: lessor::Instant) {
+        self.0.sleep_until(deadline).await;
+    }
+
+    fn run_blocking<T, F>(&self, work: F) -> impl Future<Output = T> + Send + 'static
+    where
+        T: Send + 'static,
+        F: FnOnce() -> T + Send + 'static,
+    {
+        self.0.run_blocking(work)
+    }
+}
+
+async fn drive(runtime: impl Runtime, store: impl Backend) -> Handle {
+    let opened = Driver::open(&Config::default(), runtime, store, LocalLog::new()).await;
+    let (leases, driver) = opened.unwrap();
+    tokio::spawn(driver.run());
+    leases
+}
+
+/// The ID and the fencing token of the first grant after a start.
+async fn first_grant(runtime: impl Runtime, store: &Shared) -> (LeaseId, LogIndex) {
+    let leases = drive(runtime, store.clone()).await;
+    let granted = leases.grant(None, DAY).await.unwrap();
+    leases.stop().await.unwrap();
+    (granted.id, granted.index)
+}
+
+#[tokio::test]
+async fn unannounced_copy_on_local_log_repeats_no_id_or_token() {
+    let store = Shared::default();
+    first_grant(TokioRuntime::new(), &store).await;
+    let copy = store.copy();
+    let (lost_id, lost_token) = first_grant(TokioRuntime::new(), &store).await;
+    let (id, token) = first_grant(TokioRuntime::new(), &copy).await;
+    assert!(id != lost_id && token > lost_token, "{id} at {token}, {lost_id} at {lost_token}");
+}
+
+#[tokio::test]
+async fn runs_on_a_manual_clock_repeat() {
+    let run = async || first_grant(Manual(TokioRuntime::new()), &Shared::default()).await;
+    assert_eq!(run().await, run().await);
+    assert_eq!(run().await.1, LogIndex(1));
+}
+
+/// A client holds a lock that the copy lacks, and a rival wants it.
+async fn assert_one_holder<B: Backend>(
+    open: impl Fn() -> B,
+    back_up: impl Fn(),
+    put_back: impl Fn(),
+) {
+    let leases = drive(TokioRuntime::new(), open()).await;
+    let session = leases.grant(None, 60 * SECOND).await.unwrap().id;
+    leases.stop().await.unwrap();
+    back_up();
+    let leases = drive(TokioRuntime::new(), open()).await;
+    let lost = leases.claim(session, ["lock"]).await.unwrap();
+    leases.stop().await.unwrap();
+    put_back();
+    announce_recovery(&mut open()).unwrap();
+
+    #[expect(clippy::disallowed_methods, reason = "the test measures the engine's wait")]
+    let started = Instant::now();
+    // A supervisor ends the first start after 41 s, of which 40 s are stored.
+    timeout(41 * SECOND, drive(TokioRuntime::new(), open())).await.unwrap_err();
+    let leases = drive(TokioRuntime::new(), open()).await;
+    assert_eq!(started.elapsed().as_secs(), 63);
+    let rival = leases.grant(None, DAY).await.unwrap().id;
+    assert!(leases.claim(rival, ["lock"]).await.unwrap() > lost);
+    assert_eq!(refusal(leases.renew(session).await), Some(Error::LeaseNotFound));
+    leases.stop().await.unwrap();
+
+    let leases = drive(TokioRuntime::new(), open()).await;
+    assert_eq!(started.elapsed().as_secs(), 63);
+    leases.renew(rival).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn announced_copy_of_a_file_has_one_holder() {
+    let directory = tempfile::tempdir().unwrap();
+    let [path, copy] = ["store", "copy"].map(|name| directory.path().join(name));
+    let back_up = || _ = fs::copy(&path, &copy).unwrap();
+    let put_back = || _ = fs::copy(&copy, &path).unwrap();
+    assert_one_holder(|| RedbBackend::open(&path).unwrap(), back_up, put_back).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn announced_copy_of_any_backend_has_one_holder() {
+    let [store, copy] = [Shared::default(), Shared::default()];
+    let replace =
+        |to: &Shared, from: &Shared| to.0.lock().unwrap().clone_from(&from.0.lock().unwrap());
+    assert_one_holder(|| store.clone(), || replace(&copy, &store), || replace(&store, &copy)).await;
+}
+
+#[tokio::test]
+async fn wait_hides_no_corruption() {
+    let mut store = Shared::default();
+    let digest = Digest::from_u64(1);
+    let applied = LogIndex(0);
+    store
+        .commit(Transaction { after: applied, applied, digest, reset: false, changes: Vec::new() })
+        .unwrap();
+    announce_recovery(&mut store).unwrap();
+    let opened =
+        Driver::open(&Config::default(), TokioRuntime::new(), store, LocalLog::new()).await;
+    assert!(matches!(opened, Err(DriverError::Digest { .. })));
+}
+
+#[tokio::test]
+async fn replica_opens_only_after_the_wait() {
+    let mut store = Shared::default();
+    let (id, _) = first_grant(TokioRuntime::new(), &store).await;
+    let config = Config::default().with_lock_ttl(Duration::ZERO);
+    let open = |store: &mut Shared| Replica::open(&config, store.load().unwrap(), 1);
+    await_recovery(&mut store, &config).unwrap();
+    assert!(!open(&mut store).unwrap().member().lessor().is_retired(id));
+    announce_recovery(&mut store).unwrap();
+    assert_eq!(open(&mut store).unwrap_err(), ReplicaError::Announced);
+    await_recovery(&mut store, &config).unwrap();
+    assert!(open(&mut store).unwrap().member().lessor().is_retired(id));
 }

@@ -32,7 +32,7 @@ fn new_cluster(snapshot: &[u8], last_index: u64) -> Alone {
 }
 
 fn converted(alone: &Alone) -> Vec<u8> {
-    for_new_log(&alone.leases.snapshot().unwrap()).unwrap()
+    for_new_log(alone.leases.snapshot().as_deref()).unwrap()
 }
 
 fn holder(alone: &Alone, key: &str) -> Option<LeaseId> {
@@ -44,7 +44,7 @@ fn holder_of_a_lost_lock_cannot_renew() {
     let (mut old, ids) = old_cluster();
     let backup = old.leases.snapshot().unwrap();
     old.leases.attach("lock", ids[0]).unwrap();
-    let converted = for_new_log(&backup).unwrap();
+    let converted = for_new_log(Some(&backup)).unwrap();
     // Only a store that adds an offset to every index can use the backup as it is.
     for (snapshot, offset, renews) in
         [(&converted, 0, false), (&converted, 2_000, false), (&backup, 2_000, true)]
@@ -133,16 +133,47 @@ fn long_lease_lasts_one_whole_ttl_across_failovers() {
 }
 
 #[test]
-fn chosen_id_is_granted_again() {
+fn retired_lease_keeps_its_id_and_its_keys() {
     let (old, [_, chosen]) = old_cluster();
     let mut new = new_cluster(&converted(&old), 0);
-    assert_eq!(holder(&new, "chosen"), Some(chosen));
-    assert_eq!(new.leases.attach("lock", chosen), Err(Error::LeaseNotFound));
+    let grant = new.call(|leases, now, call| leases.grant(now, Some(chosen), SECOND.into(), call));
+    new.settle();
+    assert_eq!(new.replies[grant], Some(Err(Error::LeaseExists.into())));
+    assert!(new.leases.lessor().is_retired(chosen));
+    assert_eq!((holder(&new, "chosen"), new.leases.attach("more", chosen)), (Some(chosen), Ok(())));
+
+    new.revoke(chosen);
     new.grant(Some(chosen), 5 * SECOND);
-    assert_eq!((holder(&new, "chosen"), new.leases.attach("lock", chosen)), (None, Ok(())));
+    assert!(!new.leases.lessor().is_retired(chosen));
     let renew = new.renew(chosen);
     new.settle();
     assert!(new.succeeded(renew));
+}
+
+#[test]
+fn retired_lease_takes_no_key_during_the_wait() {
+    let (old, [_, chosen]) = old_cluster();
+    let mut leases = restored(&Config::default(), &converted(&old));
+    assert_eq!(leases.attach("lock", chosen), Err(Error::LeaseNotFound));
+    assert!(leases.lessor().is_retired(chosen));
+}
+
+/// A primary of 0.2.1 proposes the grant of a retired ID, and replaces the lease when it applies that entry.
+#[test]
+fn logged_grant_replaces_a_retired_lease() {
+    let (old, [_, chosen]) = old_cluster();
+    let mut other = Alone::new();
+    other.grant(Some(chosen), 5 * SECOND);
+    let mut leases = restored(&without_wait(), &converted(&old));
+    let apply = |(index, entry): (u64, &Vec<u8>)| leases.apply(other.now, index, entry).unwrap();
+    assert_eq!(Vec::from_iter((1..).zip(&other.proposed).flat_map(apply)), [Item::from("chosen")]);
+    assert!(!leases.lessor().is_retired(chosen));
+}
+
+#[test]
+fn backup_from_before_the_first_takeover_waits() {
+    let converted = for_new_log(follower(7).snapshot().as_deref()).unwrap();
+    assert_eq!(restored(&Config::default(), &converted).recovery_wait(), Some(62 * SECOND));
 }
 
 #[test]
@@ -163,7 +194,7 @@ fn corrupt_backup_is_not_converted() {
     let ids = [40, 41].map(|id| alone.grant(LeaseId::new(id), SECOND));
     alone.leases.attach("key", ids[0]).unwrap();
     let backup = alone.leases.snapshot().unwrap();
-    assert!(for_new_log(&backup).is_ok());
+    assert!(for_new_log(Some(&backup)).is_ok());
     // Postcard writes a small positive ID as one byte, at twice its value.
     let with_id = |old: u8, new: u8| {
         let mut bytes = backup.clone();
@@ -173,7 +204,7 @@ fn corrupt_backup_is_not_converted() {
     let repeated_lease = with_id(41, 40);
     let key_without_lease = with_id(40, 42);
     for bytes in [&repeated_lease, &key_without_lease, &backup[..backup.len() - 1]] {
-        assert_eq!(for_new_log(bytes), Err(FormatError::Corrupt));
+        assert_eq!(for_new_log(Some(bytes)), Err(FormatError::Corrupt));
     }
 }
 

@@ -59,29 +59,38 @@ fn header_1_is_written_and_read() {
     rows.load(&mut restarted).unwrap();
     assert_eq!(restarted.snapshot(), Some(snapshot.clone()));
     for (header, error) in
-        [(vec![b'H', 3], FormatError::Newer(3)), (snapshot, FormatError::Corrupt)]
+        [(vec![b'H', 4], FormatError::Newer(4)), (snapshot, FormatError::Corrupt)]
     {
         rows.header = Some(header);
         assert_eq!(rows.load(&mut restarted), Err(error));
     }
 }
 
-/// The fixture is the conversion of the snapshot of format 1, and its header.
+/// Each fixture is the conversion of the snapshot of format 1, and its header.
 #[test]
-fn format_2_is_written_and_read() {
-    let (snapshot, header): (Vec<u8>, Vec<u8>) =
-        serde_json::from_str(include_str!("../../fixtures/epoch-2.json")).unwrap();
-    let converted = for_new_log(&sample().1).unwrap();
-    let mut rows = Rows::default();
-    let mut leases = follower(7);
-    rows.load(&mut leases).unwrap();
-    leases.restore(Instant::ZERO, Some(&converted)).unwrap();
-    rows.save(&mut leases);
-    assert_eq!((&converted, &rows.header), (&snapshot, &Some(header)));
-    let mut restarted = follower(8);
-    rows.load(&mut restarted).unwrap();
-    assert_eq!(restarted.recovery_wait(), Some(62 * SECOND));
-    assert_eq!(restarted.snapshot(), Some(snapshot));
+fn formats_2_and_3_are_read() {
+    let fixtures =
+        [include_str!("../../fixtures/epoch-2.json"), include_str!("../../fixtures/epoch-3.json")];
+    for (format, fixture) in (2..).zip(fixtures) {
+        let (snapshot, header): (Vec<u8>, Vec<u8>) = serde_json::from_str(fixture).unwrap();
+        assert_eq!(for_new_log(Some(&sample().1)).unwrap() == snapshot, format == 3);
+        let mut rows = Rows::default();
+        let mut leases = follower(7);
+        rows.load(&mut leases).unwrap();
+        leases.restore(Instant::ZERO, Some(&snapshot)).unwrap();
+        rows.save(&mut leases);
+        assert_eq!(rows.header, Some(header));
+        let mut restarted = follower(8);
+        rows.load(&mut restarted).unwrap();
+        assert_eq!(restarted.recovery_wait(), Some(62 * SECOND));
+        assert_eq!(restarted.snapshot(), Some(snapshot));
+
+        // The members of 0.2.0 have refused this key, so a replay of their log must too.
+        let mut new = Alone::lead(restarted, 0);
+        new.pass(63 * SECOND);
+        let retired = new.leases.lessor().lease_of(&"key".into()).unwrap();
+        assert_eq!(new.leases.attach("another", retired).is_ok(), format == 3);
+    }
 }
 
 /// The fixture is what `for_new_log` of 0.1.10 makes of the snapshot of format 1. Its leases have new IDs.
@@ -149,7 +158,7 @@ fn bad_bytes_are_refused_and_change_nothing() {
             result
         };
         assert_eq!(load(good), Ok(()));
-        assert_eq!(load(&[good[0], 3]), Err(FormatError::Newer(3)));
+        assert_eq!(load(&[good[0], 4]), Err(FormatError::Newer(4)));
         assert_eq!(load(&[&good[..], &[0]].concat()), Err(FormatError::Corrupt));
         assert_eq!(
             load(if *good == snapshot { &log[0] } else { &snapshot }),

@@ -27,7 +27,7 @@ const FUZZER: Fuzzer = Fuzzer {
         "recovered rows",
         "backup",
         "converted backup",
-        "retired lease is replaced",
+        "retired lease takes a key",
         "restore in a running process",
         "unconverted backup",
         "extended",
@@ -295,13 +295,13 @@ impl World {
         self.next_index += 1;
         let before = self.history.leases();
         let keys = self.witness.keys.clone();
+        let is_waiting = self.witness.leases.recovery_wait().is_some();
         self.witness.apply(case, self.now, &entry).unwrap();
-        let is_retired = |id| self.history.is_retired(before, id);
         if let (_, Entry::Put(_, Some(id))) = entry {
-            assert!(!is_retired(id) || keys == self.witness.keys, "a retired lease takes a key");
+            let has_taken = self.history.is_retired(before, id) && keys != self.witness.keys;
+            assert!(!(has_taken && is_waiting), "a retired lease takes a key during the wait");
+            case.reach("retired lease takes a key", has_taken);
         }
-        let is_replaced = |(id, ttl)| is_retired(id) && before[&id] != ttl;
-        case.reach("retired lease is replaced", self.witness.ttls().into_iter().any(is_replaced));
         let snapshot = self.witness.leases.lessor().snapshot();
         case.say(|| format!("  entry {} leaves {:?}", self.log.len(), snapshot.leases));
         case.reach("checkpoint", snapshot.leases.iter().any(|it| it.remaining.is_some()));
@@ -377,9 +377,8 @@ impl World {
     /// The conversion drops the checkpoints, and keeps all else that a lookup shows. A second one changes nothing.
     fn convert_backup(&mut self, case: &Case) {
         let backup = &mut self.snapshots[self.restored];
-        let Some(bytes) = &mut backup.0 else { return };
-        *bytes = for_new_log(bytes).unwrap();
-        assert_eq!(for_new_log(bytes).as_ref(), Ok(&*bytes), "the second conversion");
+        backup.0 = Some(for_new_log(backup.0.as_deref()).unwrap());
+        assert_eq!(for_new_log(backup.0.as_deref()).ok(), backup.0, "the second conversion");
         let witness = &mut self.witness;
         witness.install(self.now, self.restored, backup);
         let lessor = witness.leases.lessor();
@@ -389,7 +388,7 @@ impl World {
             assert_eq!(lease.record.remaining, None, "a converted lease has a checkpoint");
         }
         case.reach("converted backup", !backup.1.is_empty());
-        self.history.handle_conversion();
+        self.history.handle_conversion(self.now);
     }
 
     fn settle(&mut self, case: &Case, member: usize) {

@@ -40,6 +40,7 @@ pub(super) struct History {
     first_call: usize,
     /// The leases of each converted backup that this cluster descends from, by its number of entries.
     retired: BTreeMap<usize, Leases>,
+    converted_at: Instant,
     /// Until this time, a client of an earlier cluster may hold a lock that the converted backup lacks.
     held_until: Instant,
 }
@@ -54,6 +55,7 @@ impl History {
             last_issued: 0,
             first_call: 0,
             retired: [].into(),
+            converted_at: Instant::ZERO,
             held_until: Instant::ZERO,
         }
     }
@@ -85,7 +87,8 @@ impl History {
         self.held_until = Instant::ZERO;
     }
 
-    pub(super) fn handle_conversion(&mut self) {
+    pub(super) fn handle_conversion(&mut self, now: Instant) {
+        self.converted_at = now;
         self.retired.insert(self.states.len() - 1, self.leases().clone());
         for call in &self.calls {
             if let Some(Ok(Response::Granted { ttl, .. } | Response::Renewed { ttl })) = call.result
@@ -122,7 +125,14 @@ impl History {
                     assert!(self.issued.insert(*id), "an ID is issued twice: {id}");
                     self.last_issued = id.get();
                 }
-                *ttl == asked.max(MIN_TTL) && chosen.is_none_or(|it| it == *id)
+                // A retired lease keeps its ID until it is revoked or has expired.
+                let is_revoked = self.calls.iter().any(|it| it.ask == Ask::Revoke(*id));
+                let is_young = |ttl: &Ttl| now < self.converted_at + ttl.as_duration();
+                let first = &self.states[call.began];
+                let is_taken = self.is_retired(first, *id) && first.get(id).is_some_and(is_young);
+                *ttl == asked.max(MIN_TTL)
+                    && chosen.is_none_or(|it| it == *id)
+                    && (is_revoked || !is_taken)
             }
             (Ask::Renew(id), Ok(Response::Renewed { ttl })) => {
                 during.any(|it| it.get(&id) == Some(ttl) && !self.is_retired(it, id))
@@ -142,7 +152,7 @@ impl History {
                 .get(&id)
                 .is_none_or(|ttl| during.any(|it| it.get(&id) != Some(ttl))),
             (Ask::Grant(chosen, _), Err(RequestError::Refused(Error::LeaseExists))) => {
-                chosen.is_some_and(|id| during.any(|it| !self.is_retired(it, id)))
+                chosen.is_some()
             }
             _ => false,
         };

@@ -47,19 +47,54 @@ fn time_to_live_and_item_pages() {
     assert_eq!(submit(Request::TimeToLive { id: id(8) }), Response::TimeToLive(None));
 }
 
-/// The grant deletes the retired lease's item, so a response that shows that depends on the grant's commit.
-#[test]
-fn read_awaits_commit_of_replacing_grant() {
+/// A primary at index 9, whose lease 7 is retired and holds an item.
+fn with_retired_lease() -> Host {
     let retired = Some(Ttl::from_millis(1 << 48));
-    let record = LeaseRecord { id: id(7), ttl: Ttl::from_secs(60), remaining: retired };
-    let snapshot = Snapshot { leases: vec![record], items: vec![("lock".into(), id(7))] };
+    let record = |id| LeaseRecord { id, ttl: Ttl::from_secs(60), remaining: retired };
+    let leases = [id(7), RequestId(1).lease()].map(record).into();
+    let snapshot = Snapshot { leases, items: vec![("lock".into(), id(7))] };
     let mut host = Host::new();
     let state = StateAt { applied: LogIndex(9), snapshot, ..StateAt::default() };
     host.member.handle_installed(host.now, &state).unwrap();
     host.member.handle_role(host.now, leader(1, 0));
     host.take();
-    host.submit(grant(7, 10));
-    let proposal = host.proposals().remove(0);
+    host
+}
+
+#[test]
+fn grant_of_retired_lease_is_not_proposed() {
+    let mut host = with_retired_lease();
+    for request in
+        [grant(7, 10), Request::GrantOnce { request: RequestId(1), ttl: Ttl::from_secs(9) }]
+    {
+        host.submit(request);
+        host.confirm();
+        assert_eq!(host.proposals(), []);
+        assert_eq!(host.answers(), [(host.tickets, Err(Error::LeaseExists.into()))]);
+    }
+}
+
+#[test]
+fn refused_renew_postpones_no_expiry() {
+    let mut host = with_retired_lease();
+    host.sleep(60);
+    host.submit(Request::Renew { id: id(7) });
+    host.sleep(1);
+    for _ in 0..2 {
+        host.confirm();
+    }
+    assert_eq!(host.answers(), [(1, Err(Error::LeaseNotFound.into()))]);
+    assert!(host.proposals().iter().any(|it| it.command == Command::Revoke { id: id(7) }));
+}
+
+/// A primary of 0.2.1 proposes such a grant. It deletes the retired lease's item, so a response that shows that depends
+/// on the grant's commit.
+#[test]
+fn read_awaits_commit_of_replacing_grant() {
+    let mut host = with_retired_lease();
+    host.submit(grant(8, 10));
+    let command = Command::Grant { id: id(7), ttl: Ttl::from_secs(10) };
+    let proposal = Proposal { command, ..host.proposals().remove(0) };
     host.commit(vec![entry(10, 1, Some(proposal))]);
     host.submit(Request::LeaseOf { item: "lock".into() });
     while let Some(output) = host.member.poll_output() {

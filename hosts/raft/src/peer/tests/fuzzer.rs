@@ -33,6 +33,7 @@ const FUZZER: Fuzzer = Fuzzer {
         "a rival waits",
         "resumed",
         "waited for holders",
+        "waits for holders again",
     ],
 };
 /// How many election timeouts the group may take to recover, once the faults have ended.

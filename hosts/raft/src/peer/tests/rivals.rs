@@ -3,9 +3,11 @@
 //! The rules are those under "Who meets whom" in docs/internals/raft.md. A member stops only if its cluster has no
 //! stake, has the lower one, or has served and lost a tie, and only after it has yielded for a while. No cluster starts
 //! to serve beside a rival that it reaches. In the end one cluster serves, unless both have the highest stake, and then
-//! both report that. The rival's first election waits for the holders of lost locks.
+//! both report that. The rival waits for the holders of lost locks before its first election, and again after it has stood
+//! back for the old cluster.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use lessor::{Command, LeaseId, MemberId, Ttl};
 use test_support::fuzz::{Case, Offers, when};
@@ -66,7 +68,7 @@ pub(super) struct Rivals {
     calm_since: u64,
     /// Since when the calm old cluster has reached a rival with a stake.
     met_since: u64,
-    /// When the new cluster last started, or was reached by the serving old one, until it first serves.
+    /// When the new cluster was recovered or resumed, or last stood back for the serving old one, until it serves.
     new_waits_since: Option<u64>,
 }
 
@@ -192,15 +194,16 @@ impl Rivals {
                 if age == Age::Old {
                     self.old_stake.handle_outage();
                     self.calm_since = self.now;
-                } else {
-                    self.restart_holder_wait();
                 }
             }
             Step::Resume(age) => {
                 self.cluster(age).resume(case);
                 match age {
                     Age::Old => drop(self.old_stake.record(Stake::Chosen)),
-                    Age::New => self.new_stake = Stake::Writes,
+                    Age::New => {
+                        self.new_stake = Stake::Writes;
+                        self.new_waits_since = Some(self.now);
+                    }
                 }
             }
             Step::Restart => {
@@ -286,16 +289,16 @@ impl Rivals {
         self.new.check_waiting(&self.old, is_linked);
     }
 
-    fn restart_holder_wait(&mut self) {
-        self.new_waits_since = self.new_waits_since.map(|_| self.now);
-    }
-
     /// The old cluster's gossip takes up to an election timeout to arrive.
     fn check_holder_wait(&mut self, case: &Case<fuzzer::Step>) {
-        if self.new.must_wait && self.old.serves {
-            self.restart_holder_wait();
-        }
         let wait = self.new.world.setup.holder_wait;
+        let has_heard =
+            |at: &u64| self.new.world.machines[&RECOVERED].peer.now - at >= self.timeout;
+        let has_met = self.new.heard_at.get(&RECOVERED).is_some_and(has_heard);
+        if self.new.must_wait && self.old.serves && has_met {
+            case.reach("waits for holders again", wait > 0 && self.new_waits_since.is_none());
+            self.new_waits_since = Some(self.now);
+        }
         if let Some(since) = self.new_waits_since.take_if(|_| self.new.serves) {
             let waited = self.now - since;
             case.reach("waited for holders", wait > 0);
@@ -510,6 +513,7 @@ impl Cluster {
             stores.outdate_copies(member);
             let others = stores.by_member.keys().copied().filter(|other| *other != member);
             log.stakes = Some(Stakes::resumed(stores.by_member[&member], others));
+            log.waited = Some(Duration::ZERO);
             self.restart(member);
         }
     }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
+use std::time::Duration;
 
 use lessor::driver::LogEvent;
 use lessor::testing::LogChecker;
@@ -51,7 +52,9 @@ impl Setup {
     fn open(self, settings: &Settings, origin: Option<Origin>, log: &Model, applied: u64) -> Peer {
         let mut founding = Founding::default();
         founding.requires_all = self.requires_all;
-        founding.holder_wait = self.holder_wait;
+        founding.holders.length = Duration::from_secs(self.holder_wait);
+        founding.holders.tick = Duration::from_secs(1);
+        founding.holders.waited = log.waited;
         founding.origin = origin;
         founding.has_unique_index = origin.is_some();
         founding.lineage.clone_from(&log.lineage);

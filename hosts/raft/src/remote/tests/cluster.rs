@@ -297,6 +297,7 @@ impl Cluster {
             state: crate::MemberState::Voter,
             last_term: Term(0),
             last_index: LogIndex(0),
+            wait: None,
         });
     }
 

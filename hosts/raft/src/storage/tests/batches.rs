@@ -79,7 +79,8 @@ pub(super) fn draw_metadata<A>(case: &Case<A>, log: &Model, number: u64, batch: 
         5 => {
             let own = case.pick(&[Stake::Nothing, Stake::Writes, Stake::Chosen]);
             batch.stakes = Some(Stakes { start, own, without: [(member, Stake::Writes)].into() });
-            "new stakes"
+            batch.waited = Some(case.pick(&[None, Some(std::time::Duration::from_millis(number))]));
+            "new stakes and a new time waited"
         }
         _ if log.installing.is_some() => {
             batch.installing = Some(None);

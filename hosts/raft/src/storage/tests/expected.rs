@@ -150,8 +150,18 @@ fn difference(expected: &Model, found: &Model) -> String {
 }
 
 fn facts(log: &Model) -> Vec<String> {
-    let Model { base, entries, hard_state, voters, stores, directory, installing, lineage, stakes } =
-        log;
+    let Model {
+        base,
+        entries,
+        hard_state,
+        voters,
+        stores,
+        directory,
+        installing,
+        lineage,
+        stakes,
+        waited,
+    } = log;
     let members = &voters.members;
     let mut facts = vec![
         format!("a log that starts after entry {} of term {}", base.0, base.1),
@@ -171,6 +181,7 @@ fn facts(log: &Model) -> Vec<String> {
         }),
         format!("{lineage:?}"),
         stakes.as_ref().map_or("no stakes".into(), |it| format!("{it:?}")),
+        waited.map_or("no wait".into(), |it| format!("a wait of {it:?} so far")),
     ];
     facts.extend(entries.iter().map(|it| format!("{} as entry {}", describe(it), it.index)));
     facts

@@ -47,6 +47,7 @@ fn open_log(
     let mut log = saved.map(Model::from).unwrap_or_default();
     log.lineage = Lineage::load(&leases.database())?;
     log.stakes = Stakes::load(&leases.database())?;
+    log.waited = super::waited::load(&leases.database())?;
     Ok((store, log))
 }
 

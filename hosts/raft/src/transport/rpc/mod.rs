@@ -5,7 +5,7 @@ use lessor::{LogIndex, MemberId, Request, RequestError, Response, Term};
 use serde::{Deserialize, Serialize};
 
 use crate::codec::{Checksummed, to_postcard};
-use crate::{GroupError, GroupMember, MemberState, Roster, RosterEntry, Status};
+use crate::{GroupError, GroupMember, MemberState, Roster, RosterEntry, Status, Wait};
 
 pub(crate) mod client;
 pub(crate) mod forward;
@@ -64,6 +64,16 @@ pub(crate) struct StatusRecord {
     state: MemberState,
     last_term: Term,
     last_index: LogIndex,
+    /// It is appended to the frame without a tag, so a caller that does not know it still reads the rest.
+    #[serde(skip)]
+    wait: Option<WaitRecord>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+enum WaitRecord {
+    Holders(u64),
+    Founders(Vec<String>),
+    Rival,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -88,21 +98,55 @@ impl Call {
 
 impl Reply {
     pub(crate) fn encode(&self, id: u64) -> Vec<u8> {
+        if let Self::Status(Some(StatusRecord { wait: Some(wait), .. })) = self {
+            return to_postcard(&(id, self, wait));
+        }
         to_postcard(&(id, self))
     }
 
     pub(crate) fn decode(frame: &[u8]) -> Option<(u64, Self)> {
-        postcard::from_bytes(frame).ok()
+        let ((id, mut reply), rest) = postcard::take_from_bytes(frame).ok()?;
+        if let Self::Status(Some(status)) = &mut reply {
+            status.wait = postcard::from_bytes(rest).ok();
+        }
+        Some((id, reply))
     }
 }
 
 impl From<Status> for StatusRecord {
     fn from(
-        Status { member, leader, term, committed, applied, members, state, last_term, last_index }: Status,
+        Status {
+            member,
+            leader,
+            term,
+            committed,
+            applied,
+            members,
+            state,
+            last_term,
+            last_index,
+            wait,
+        }: Status,
     ) -> Self {
         let members =
             members.iter().map(|of| (of.member, of.votes, of.is_heard, of.behind)).collect();
-        Self { member, leader, term, committed, applied, members, state, last_term, last_index }
+        let wait = wait.map(|wait| match wait {
+            Wait::Holders { seconds } => WaitRecord::Holders(seconds),
+            Wait::Founders { absent } => WaitRecord::Founders(absent),
+            Wait::Rival => WaitRecord::Rival,
+        });
+        Self {
+            member,
+            leader,
+            term,
+            committed,
+            applied,
+            members,
+            state,
+            last_term,
+            last_index,
+            wait,
+        }
     }
 }
 
@@ -118,6 +162,7 @@ impl From<StatusRecord> for Status {
             state,
             last_term,
             last_index,
+            wait,
         }: StatusRecord,
     ) -> Self {
         let members = members.into_iter().map(|(member, votes, is_heard, behind)| GroupMember {
@@ -136,6 +181,11 @@ impl From<StatusRecord> for Status {
             state,
             last_term,
             last_index,
+            wait: wait.map(|wait| match wait {
+                WaitRecord::Holders(seconds) => Wait::Holders { seconds },
+                WaitRecord::Founders(absent) => Wait::Founders { absent },
+                WaitRecord::Rival => Wait::Rival,
+            }),
         }
     }
 }

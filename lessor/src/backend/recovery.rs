@@ -1,0 +1,114 @@
+//! Announces a recovery in a store, and carries out its wait there, before any member has the state.
+
+use std::time::Duration;
+
+use super::{Backend, BackendError, Stored};
+use crate::{Change, Config, Effect, Instant, Lessor, LogIndex, ReplicaError, Transaction, Write};
+
+/// Announces that a store is an older copy, which may lack a lock that a client still holds. Call it once after you
+/// have put the copy back, at every member, and while no engine runs on it. It blocks.
+///
+/// The next engine on this store first [waits](Config::lock_ttl) until such a client has given up. It then retires the
+/// leases: they keep their items for one more TTL, but cannot be renewed. The announcement is durable, so a restart
+/// during the wait goes on with it.
+///
+/// ```
+/// # #[tokio::main(flavor = "current_thread", start_paused = true)]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// # let directory = tempfile::tempdir()?;
+/// # let path = directory.path().join("leases.redb");
+/// use lessor::backend::{RedbBackend, announce_recovery};
+///
+/// announce_recovery(&mut RedbBackend::open(&path)?)?;
+/// let leases = lessor::open(&path, lessor::Config::default()).await?; // returns after 62 s
+/// # leases.stop().await?;
+/// # Ok(()) }
+/// ```
+///
+/// # Errors
+///
+/// Those of [`Backend::load`] and [`Backend::commit`].
+pub fn announce_recovery(store: &mut (impl Backend + ?Sized)) -> Result<(), BackendError> {
+    let Stored { applied, digest, mut snapshot, .. } = store.load()?;
+    let changes = vec![Change::Write(Write::PutLease(snapshot.announce(Duration::ZERO)))];
+    store.commit(Transaction { after: applied, applied, digest, reset: false, changes })
+}
+
+/// Blocks during the wait of an [announced recovery](announce_recovery), and then retires the leases. It returns at once
+/// for any other store. A host of a [`Replica`](crate::Replica) calls it at each start; the driver does this itself.
+///
+/// # Errors
+///
+/// Those of [`Backend::load`] and [`Backend::commit`], or the stored state is inconsistent.
+#[expect(clippy::disallowed_methods, reason = "the host has no runtime to sleep on")]
+pub fn await_recovery(
+    store: &mut (impl Backend + ?Sized),
+    config: &Config,
+) -> Result<(), BackendError> {
+    let stored = store.load()?;
+    let Some(mut wait) = RecoveryWait::new(config, &stored).map_err(BackendError::other)? else {
+        return Ok(());
+    };
+    wait.try_for_each(|(pause, transaction)| {
+        std::thread::sleep(pause);
+        store.commit(transaction)
+    })
+}
+
+/// The commits of the wait, each with the pause before it. They keep the store's index.
+pub(crate) struct RecoveryWait {
+    lessor: Lessor,
+    /// The sum of the pauses so far.
+    now: Instant,
+    applied: LogIndex,
+}
+
+impl RecoveryWait {
+    /// Returns `None` if the store announces no recovery.
+    pub(crate) fn new(config: &Config, stored: &Stored) -> Result<Option<Self>, ReplicaError> {
+        if !stored.snapshot.is_announced() {
+            return Ok(None);
+        }
+        let mut lessor = Lessor::new(config);
+        lessor.recover(Instant::ZERO, &stored.snapshot)?;
+        // The commits store a new digest, which would hide a corruption.
+        if lessor.digest() != stored.digest {
+            return Err(ReplicaError::Digest { stored: stored.digest, found: lessor.digest() });
+        }
+        lessor.promote(Instant::ZERO, Duration::ZERO);
+        Ok(Some(Self { lessor, now: Instant::ZERO, applied: stored.applied }))
+    }
+
+    #[cfg(feature = "tokio")]
+    pub(crate) fn left(&self) -> Duration {
+        self.lessor.recovery_wait().unwrap_or_default()
+    }
+
+    /// What the store has after the commits so far.
+    #[cfg(feature = "tokio")]
+    pub(crate) fn into_stored(self, id_salt: u64) -> Stored {
+        let Self { lessor, applied, .. } = self;
+        Stored { applied, digest: lessor.digest(), id_salt, snapshot: lessor.snapshot() }
+    }
+}
+
+impl Iterator for RecoveryWait {
+    type Item = (Duration, Transaction);
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let before = self.now;
+        if !self.lessor.is_primary() {
+            self.now = self.lessor.poll_timeout()?;
+            self.lessor.handle_timeout(self.now);
+        }
+        let change = |effect| {
+            let Effect::Write(write) = effect else { unreachable!("a wait only writes") };
+            Change::Write(write)
+        };
+        let changes = Vec::from_iter(std::iter::from_fn(|| self.lessor.poll_effect()).map(change));
+        let applied = self.applied;
+        let digest = self.lessor.digest();
+        let transaction = Transaction { after: applied, applied, digest, reset: false, changes };
+        (!transaction.changes.is_empty()).then(|| (self.now.saturating_since(before), transaction))
+    }
+}
