@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 
+use lessor_raft::Wait;
 use tempfile::TempDir;
 
 /// The methods that take a path may block.
@@ -15,6 +16,8 @@ pub(crate) trait Machine: Send + Sync {
     fn temporary_directory(&self, parent: &Path, prefix: &str) -> io::Result<Option<TempDir>>;
     /// Tells the supervisor that the server is ready.
     fn notify_ready(&self);
+    /// Tells the supervisor what the server waits for, if anything, and asks for the time that it needs.
+    fn notify_wait(&self, wait: Option<&Wait>);
     /// Returns the process's metrics, in the text format of Prometheus.
     fn process_metrics(&self) -> String;
     fn dropped_log_lines(&self) -> u64;
@@ -37,6 +40,8 @@ impl Machine for SimulatedMachine {
     }
 
     fn notify_ready(&self) {}
+
+    fn notify_wait(&self, _: Option<&Wait>) {}
 
     fn process_metrics(&self) -> String {
         String::new()

@@ -39,6 +39,7 @@ pub(crate) async fn run(service: &Service, engine: &Engine) -> Result<(), Failur
 
 async fn follow_status(service: &Service, engine: &Engine) -> Result<(), Failure> {
     let mut leaderless = Duration::ZERO;
+    let mut notified = None;
     let election = service.config.election_timeout();
     while let (changed, Ok(status)) = (engine.group.role_changed(), engine.group.status().await) {
         let has_leader = status.leader.is_some();
@@ -48,6 +49,10 @@ async fn follow_status(service: &Service, engine: &Engine) -> Result<(), Failure
         }
         service.set_leader_lost(leaderless > service.config.leader_grace());
         let is_removed = status.state == MemberState::Removed;
+        if notified != status.wait {
+            notified.clone_from(&status.wait);
+            service.process.machine.notify_wait(notified.as_ref());
+        }
         service.set_status(status);
         if is_removed {
             let message = "this member was removed from the cluster; once `lessor-raft status` shows a leader among the others, delete its data directory";

@@ -58,6 +58,11 @@ pub(crate) fn as_table(found: &[Found]) -> String {
         Some(leader) => table += &format!("member {leader} leads\n"),
         None => table += "no member leads\n",
     }
+    for (member, _, answer) in found {
+        if let Ok(Status { wait: Some(wait), .. }) = answer {
+            table += &format!("member {member} is {wait}\n");
+        }
+    }
     table
 }
 

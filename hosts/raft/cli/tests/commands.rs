@@ -297,13 +297,12 @@ async fn crashed_store() {
         if line.starts_with("restore") {
             fs::remove_file(path("1.redb")).unwrap();
         }
-        // The only voter has every write, but a backup may be old.
-        let may_lack_writes = line.starts_with("restore");
-        assert_eq!(site.run(line, 0).await.contains("waits"), may_lack_writes, "{line}");
+        let is_recovery = !line.starts_with("compact");
+        assert_eq!(site.run(line, 0).await.contains("waits"), is_recovery, "{line}");
         let leases = site.open(1, 1).await;
         grant(&leases).await;
         assert!(leases.lookup(id).await.unwrap().is_some(), "{line}");
-        assert_eq!(leases.renew(id).await.is_err(), may_lack_writes, "{line}");
+        assert_eq!(leases.renew(id).await.is_err(), is_recovery, "{line}");
         leases.stop().await.unwrap();
     }
 }
@@ -424,4 +423,28 @@ async fn namesake_is_not_administered() {
     })
     .await;
     assert!(site.run_timely("member remove 1 ALL").await.contains("is removed"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn status_names_the_wait() {
+    let site = Site::new(2);
+    let says = async |text: &str| {
+        let shown = async || site.try_run("status ALL").await.1.contains(text).then_some(());
+        eventually(text, shown).await;
+    };
+    let first = site.open(1, 2).await;
+    says(&format!("member 1 is waiting for the founders 2={},", site.members[1].1)).await;
+    let second = site.open(2, 2).await;
+    grant(&first).await;
+    assert!(!site.run_timely("status ALL").await.contains("waiting"));
+    for member in [second, first] {
+        member.stop().await.unwrap();
+    }
+
+    site.run("leave 1.redb", 0).await;
+    let path = site.directory.path().join("1.redb");
+    let mut config = Config::new(MemberId(1), path, site.members[..1].to_vec());
+    config.leases.lock_ttl = Some(Duration::from_secs(3_600));
+    let _forced = lessor_raft::open(config).await.unwrap();
+    says("member 1 is waiting until the holders of lost locks have given up: 3").await;
 }

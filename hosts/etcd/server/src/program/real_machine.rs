@@ -5,7 +5,10 @@ use std::fs::File;
 use std::io::{self, Write as _};
 use std::path::Path;
 
+use lessor_raft::Wait;
 use ring::rand::{SecureRandom as _, SystemRandom};
+#[cfg(unix)]
+use sd_notify::NotifyState;
 use tempfile::TempDir;
 
 use super::log_queue::LogQueue;
@@ -36,8 +39,19 @@ impl Machine for RealMachine {
 
     fn notify_ready(&self) {
         #[cfg(unix)]
-        if let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Ready]) {
-            tracing::warn!(%error, "cannot notify systemd");
+        notify(&[NotifyState::Ready]);
+    }
+
+    #[cfg_attr(not(unix), expect(unused_variables, reason = "there is no systemd"))]
+    fn notify_wait(&self, wait: Option<&Wait>) {
+        #[cfg(unix)]
+        {
+            let text = wait.map(Wait::to_string).unwrap_or_default();
+            // Only this wait ends by itself. The request is repeated every second, so it need not cover all of it.
+            let is_finite = matches!(wait, Some(Wait::Holders { .. }));
+            let extension =
+                is_finite.then_some(NotifyState::ExtendTimeoutUsec(START_EXTENSION_MICROS));
+            notify(&Vec::from_iter([NotifyState::Status(&text)].into_iter().chain(extension)));
         }
     }
 
@@ -64,5 +78,16 @@ impl Machine for RealMachine {
 
     fn dropped_log_lines(&self) -> u64 {
         self.logs.iter().map(LogQueue::dropped).sum()
+    }
+}
+
+/// The time for the rest of a start, from the last second of the wait. It is systemd's default for a whole start.
+#[cfg(unix)]
+const START_EXTENSION_MICROS: u32 = 90_000_000;
+
+#[cfg(unix)]
+fn notify(states: &[NotifyState<'_>]) {
+    if let Err(error) = sd_notify::notify(states) {
+        tracing::warn!(%error, "cannot notify systemd");
     }
 }

@@ -12,7 +12,7 @@ use lessor_etcd::proto::etcdserverpb::{
 };
 use lessor_etcd::proto::health::health_check_response::ServingStatus;
 use lessor_etcd::proto::health::{HealthCheckRequest, HealthCheckResponse};
-use lessor_raft::MemberState;
+use lessor_raft::{MemberState, Wait};
 use tokio::sync::oneshot;
 use tonic::Status;
 
@@ -44,6 +44,7 @@ impl Context {
                 .iter()
                 .filter(|(applies, _)| *applies)
                 .map(|(_, error)| error.to_string())
+                .chain(status.wait.as_ref().map(Wait::to_string))
                 .chain(stats.is_split.then(|| SPLIT_BRAIN.to_owned()))
                 .collect(),
             is_learner: status.state == MemberState::Learner,

@@ -42,10 +42,12 @@ pub(crate) async fn route(
         "/health" | "/readyz" => {
             match health(&service, request.uri().query().unwrap_or_default()).await {
                 Ok(()) => respond(StatusCode::OK, &json!({ "health": "true", "reason": "" })),
-                Err(error) => respond(
-                    StatusCode::SERVICE_UNAVAILABLE,
-                    &json!({ "health": "false", "reason": error.to_string() }),
-                ),
+                Err(error) => {
+                    let wait = service.status().wait.map(|wait| format!("; {wait}"));
+                    let reason = format!("{error}{}", wait.unwrap_or_default());
+                    let body = json!({ "health": "false", "reason": reason });
+                    respond(StatusCode::SERVICE_UNAVAILABLE, &body)
+                }
             }
         }
         "/metrics" => {

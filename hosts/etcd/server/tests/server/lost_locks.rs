@@ -7,10 +7,13 @@ use lessor::concurrency::{Error, Mutex, MutexGuard, Session};
 use lessor::driver::{Handle, WatchEvent};
 use lessor::{LogIndex, MemberId, Ttl};
 use lessor_raft::{Admin, Security, connect};
+use serde_json::json;
 use test_support::ports::free_address;
 use test_support::timing;
 
+use crate::bystanders::{copied, start_all};
 use crate::cluster::{member, put};
+use crate::pasts::kill_all;
 use crate::process::{Server, eventually, is_renewed, served, within};
 use crate::recovery::{JOURNAL, STORE, file};
 
@@ -150,44 +153,139 @@ async fn salvage() {
     check(Recovery::Salvage).await;
 }
 
-/// The only voter has every write, unless its journal is lost.
+/// No stored fact tells the only voter's directory from an older copy of it.
 #[tokio::test]
-async fn only_voter_waits_only_after_a_salvage() {
-    let mut server = member(1, &[free_address()], "");
-    server.variables.clear();
+async fn rollback_of_the_only_voter() {
+    let native = [free_address()];
+    let flags = format!("--listen-native-url http://{} --lock-ttl 6s", native[0]);
+    let peers = [free_address()];
+    let mut server = member(1, &peers, &flags);
     server.spawn().ready().await;
-    let lease = served(async || server.client.grant(86_400).await).await.unwrap();
-    put(&server, "a", "", lease).await;
+    let session_of_a_day = session(&native, DAY).await;
+    server.signal("TERM").await;
+    let mut copy = copied(&server, member(1, &peers, &format!("{flags} --force-new-cluster")));
+    server.spawn().ready().await;
+    assert_eq!(server.times_logged(WAITS), 0);
+    let attempt = async || lock(&session(&native, Ttl::from_secs(6)).await).await.ok();
+    let (lost, _) = timing::eventually("a lock", attempt).await;
+    server.signal("KILL").await;
+
+    copy.spawn().logged(WAITS).await;
+    let (rival, _) = lock(&session(&native, DAY).await).await.unwrap();
+    assert!(rival.is_valid() && !lost.is_valid());
+    assert_eq!(copy.client.renew(session_of_a_day.0.lease().get()).await.unwrap(), 0);
+}
+
+/// Writers ask for the day's ID, take "exists" for a yes, and put records.
+#[tokio::test]
+async fn grant_of_a_retired_lease_keeps_its_keys() {
+    let mut server = member(1, &[free_address()], "");
+    let grant = async |server: &Server| server.post("lease/grant", r#"{"ID":7,"TTL":86400}"#).await;
+    server.spawn().ready().await;
+    assert_eq!(grant(&server).await.0, 200);
+    put(&server, "a1", "", 7).await;
     server.signal("KILL").await;
     server.arguments.push("--force-new-cluster".to_owned());
     server.spawn().ready().await;
-    assert_eq!(server.times_logged(WAITS), 0);
-    assert!(is_renewed(served(async || server.client.renew(lease).await).await.unwrap(), 86_400));
+    assert_eq!(grant(&server).await.1["message"], "etcdserver: lease already exists");
+    put(&server, "a2", "", 7).await;
+    assert_eq!(server.client.count("a").await, 2);
+    let listed = server.post("lease/leases", "{}").await.1;
+    assert_eq!(listed["leases"], json!([{ "ID": "7" }]));
+    assert_eq!(server.post("lease/revoke", r#"{"ID":7}"#).await.0, 200);
+    assert_eq!(grant(&server).await.0, 200);
+}
 
+#[cfg(unix)]
+#[tokio::test]
+async fn wait_under_a_supervisor() {
+    let mut server = member(1, &[free_address()], "");
+    let path = server.directory.path().join("notify");
+    let socket = tokio::net::UnixDatagram::bind(&path).unwrap();
+    server.variables = vec![("NOTIFY_SOCKET".into(), path.to_str().unwrap().into())];
+    let notification = async || {
+        let mut message = [0; 300];
+        let length = within(socket.recv(&mut message)).await.unwrap();
+        String::from_utf8(message[..length].to_vec()).unwrap()
+    };
+    server.spawn().ready().await;
+    assert_eq!(notification().await.trim(), "READY=1");
+    let lease = served(async || server.client.grant(120).await).await.unwrap();
     server.signal("KILL").await;
-    for name in [JOURNAL, "forced"] {
-        fs::remove_file(file(&server, name)).unwrap();
-    }
-    server.arguments.push("--salvage".to_owned());
-    // A restart and another force begin the wait again.
-    for _ in 0..2 {
-        let warning = server.spawn().logged(WAITS).await;
-        assert!(warning.contains("in 62s") && warning.contains("--lock-ttl"), "{warning}");
-        server.logged("member started").await;
-        assert_eq!(server.http("GET /livez", "").await.0, 200);
-        assert_eq!(server.http("GET /health", "").await.0, 503);
-        server.signal("KILL").await;
-        fs::remove_file(file(&server, "forced")).unwrap();
-    }
 
-    server.arguments.truncate(server.arguments.len() - 2);
-    server.arguments.push("--lock-ttl=0".to_owned());
+    server.arguments.push("--force-new-cluster".to_owned());
+    let warning = server.spawn().logged(WAITS).await;
+    assert!(warning.contains("in 122s") && warning.contains("--lock-ttl"), "{warning}");
+    for _ in 0..8 {
+        let message = notification().await;
+        assert!(message.starts_with("STATUS=waiting until the holders"), "{message}");
+        assert!(message.contains("\nEXTEND_TIMEOUT_USEC=90000000"), "{message}");
+    }
+    assert_eq!(server.http("GET /livez", "").await.0, 200);
+    for request in ["GET /health", "GET /readyz?verbose"] {
+        let (status, body) = server.http(request, "").await;
+        assert!(status == 503 && body.contains(" s left"), "{body}");
+    }
+    assert!(server.client.status().await.errors.iter().any(|it| it.contains(" s left")));
+    server.signal("TERM").await;
+
+    // A restart goes on with the wait, and another force begins it again.
+    server.arguments.pop();
+    assert!(!server.spawn().logged(WAITS).await.contains("in 122s"));
+    server.logged("member started").await;
+    server.signal("KILL").await;
+    server.arguments.push("--force-new-cluster".to_owned());
+    assert!(server.spawn().logged(WAITS).await.contains("in 122s"));
+    server.logged("member started").await;
+    server.signal("KILL").await;
+
+    server.variables.clear();
+    *server.arguments.last_mut().unwrap() = "--lock-ttl=0".to_owned();
     server.spawn().ready().await;
     assert_eq!(served(async || server.client.renew(lease).await).await.unwrap(), 0);
-    assert_eq!(server.client.count("a").await, 1);
-
+    let lease = served(async || server.client.grant(120).await).await.unwrap();
     server.signal("KILL").await;
     server.arguments.pop();
     server.spawn().ready().await;
     assert_eq!(server.times_logged(WAITS), 0);
+    assert!(is_renewed(served(async || server.client.renew(lease).await).await.unwrap(), 120));
+}
+
+#[tokio::test]
+async fn first_boot_names_the_absent_founder() {
+    let peers = [free_address(), free_address()];
+    let mut server = member(1, &peers, "");
+    server.spawn().logged("member started").await;
+    let absent = format!("the founders 2={},", peers[1]);
+    eventually(async || server.http("GET /health", "").await.1.contains(&absent)).await;
+    assert!(server.client.status().await.errors.iter().any(|it| it.contains(&absent)));
+}
+
+/// The forced member has served and is down, while the old two boot and grant a lock.
+#[tokio::test]
+async fn forced_member_waits_again_after_standing_back() {
+    let [peers, native] = [(); 2].map(|()| [(); 3].map(|()| free_address()));
+    let flags = |id: usize| format!("--listen-native-url http://{}", native[id - 1]);
+    let mut old = [1, 2, 3].map(|id| member(id, &peers, &flags(id)));
+    start_all(&mut old).await;
+    put(&old[0], "a", "", 0).await;
+    kill_all(&mut old).await;
+    let forced = member(1, &peers[..1], &format!("{} --force-new-cluster", flags(1)));
+    let mut forced = copied(&old[0], forced);
+    forced.spawn().ready().await;
+    put(&forced, "b", "", 0).await;
+    forced.signal("KILL").await;
+
+    start_all(&mut old[1..]).await;
+    let attempt = async || lock(&session(&native[1..], Ttl::from_secs(10)).await).await.ok();
+    let (lost, _) = timing::eventually("a lock", attempt).await;
+    *forced.arguments.last_mut().unwrap() = "--lock-ttl=10s".to_owned();
+    forced.spawn().logged("member started").await;
+    eventually(async || forced.http("GET /health", "").await.1.contains("both run")).await;
+    kill_all(&mut old[1..]).await;
+    // The cause of the wait outlasts the process that has met the rival.
+    forced.signal("TERM").await;
+    forced.spawn().logged(WAITS).await;
+    let (rival, _) = lock(&session(&native[..1], DAY).await).await.unwrap();
+    assert!(rival.is_valid() && !lost.is_valid());
 }
