@@ -1,5 +1,5 @@
-//! Keeps web pages away from the JSON gateway. A browser lets any page POST text to any address, also on loopback, but
-//! names that page in the `Origin` header.
+//! Keeps web pages away from every route. A browser lets any page POST to any address, also on loopback, but names that
+//! page in the `Origin` header.
 
 use http::header::{
     ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_ORIGIN, CONTENT_TYPE, ORIGIN,

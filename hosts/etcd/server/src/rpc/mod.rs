@@ -31,6 +31,16 @@ pub(crate) async fn route(
     request: Request<Body>,
     serves_rpcs: bool,
 ) -> Response<Body> {
+    let serve = |request| dispatch(service.clone(), budget, request, serves_rpcs);
+    cors::guard(&service.config.allowed_origins, request, serve).await
+}
+
+async fn dispatch(
+    service: Arc<Service>,
+    budget: Arc<Budget>,
+    request: Request<Body>,
+    serves_rpcs: bool,
+) -> Response<Body> {
     let content_type = request.headers().get(CONTENT_TYPE);
     let extensions = service.process.extensions.as_ref();
     match request.uri().path() {
@@ -66,11 +76,8 @@ pub(crate) async fn route(
         }
         _ => match extensions.filter(|_| service.config.serves_json) {
             Some(extensions) => {
-                let serve = async |request| {
-                    let served = extensions.serve_json(service.clone(), budget, request).await;
-                    served.unwrap_or_else(|status| failure(&status))
-                };
-                cors::guard(&service.config.allowed_origins, request, serve).await
+                let served = extensions.serve_json(service.clone(), budget, request).await;
+                served.unwrap_or_else(|status| failure(&status))
             }
             None => {
                 failure(&Status::not_found("the JSON gateway is off; see --enable-grpc-gateway"))

@@ -124,7 +124,7 @@ pub(crate) struct Args {
     /// Serves JSON below /v3/
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value = "true", action = Set, value_parser = BoolishValueParser::new())]
     pub(crate) enable_grpc_gateway: bool,
-    /// The web pages that may use the JSON gateway, such as https://admin.example.com, or * for all [default: none]
+    /// The web pages that may send requests, such as https://admin.example.com, or * for all [default: none]
     #[arg(long, value_name = "ORIGINS", value_delimiter = ',', value_parser = origin)]
     pub(crate) cors: Vec<String>,
     /// How often idle watches get a progress notification, such as 500ms, 5s or 10m

@@ -56,12 +56,19 @@ pub(super) fn level(text: &str) -> Result<Level, &'static str> {
     }
 }
 
-/// Parses an origin into the form in which a browser sends it.
+/// Parses an origin into the form in which a browser sends it: in lower case, and without a default port.
 pub(super) fn origin(text: &str) -> Result<String, &'static str> {
     let origin = text.trim_end_matches('/').to_ascii_lowercase();
     match origin.split_once("://") {
         None if origin == "*" => Ok(origin),
-        Some((_, host)) if !host.is_empty() && !host.contains(['/', '*']) => Ok(origin),
+        Some((scheme, host)) if !host.is_empty() && !host.contains(['/', '*']) => {
+            match (scheme, origin.rsplit_once(':')) {
+                ("http", Some((short, "80"))) | ("https", Some((short, "443"))) => {
+                    Ok(short.to_owned())
+                }
+                _ => Ok(origin),
+            }
+        }
         _ => Err("expected SCHEME://HOST or SCHEME://HOST:PORT, or * alone"),
     }
 }
