@@ -259,9 +259,14 @@ impl<R: Runtime, T: Transport> RaftLog<R, T> {
                 Ask::Status(reply) => drop(reply.send(Ok(peer.status()))),
             },
             (from, message) = self.transport.recv() => {
-                #[cfg(feature = "metrics")]
-                self.metrics.traffic(from).received.increment(message.len() as u64);
-                if let Err(error) = peer.handle_message(from, &message) {
+                let handled = if self.transport.is_last_sender_stranger() {
+                    peer.handle_stranger(from, &message)
+                } else {
+                    #[cfg(feature = "metrics")]
+                    self.metrics.traffic(from).received.increment(message.len() as u64);
+                    peer.handle_message(from, &message)
+                };
+                if let Err(error) = handled {
                     // An unrelated group has no say in whether this store may serve.
                     if let RaftError::GroupMismatch(_) = error {
                         return Err(error);

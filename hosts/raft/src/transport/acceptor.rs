@@ -11,8 +11,10 @@ use tokio::task::yield_now;
 use tracing::warn;
 
 use super::admission::{Admission, Class, Slot};
+use super::caller::{Caller, STRANGER};
+use super::dialer::Dialer;
 use super::frame::Connection;
-use super::handshake::{ANY_MEMBER, Callee, Endpoint, Hello};
+use super::handshake::{ANY_MEMBER, Callee, Hello};
 use super::platform::{Listener, Stream, Task};
 use super::rpc::server::{self, Service};
 use crate::knobs;
@@ -21,8 +23,8 @@ use crate::lock;
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 pub(super) struct Acceptor {
-    pub(super) endpoint: Endpoint,
-    pub(super) own: Hello,
+    /// Has this member's endpoint and handshake, and the addresses of the others.
+    pub(super) dialer: Arc<Dialer>,
     /// The identity of this member's store, which is known once the log has started.
     pub(super) store: Arc<SetOnce<Callee>>,
     pub(super) inbox: mpsc::Sender<(MemberId, Inbound)>,
@@ -34,13 +36,15 @@ pub(super) struct Acceptor {
 pub(super) enum Inbound {
     /// A message, with the address that its sender gave.
     Message(Vec<u8>, Arc<str>),
+    /// The same from a [stranger](Caller::is_stranger).
+    Stranger(Vec<u8>, Arc<str>),
     /// A member has connected, and gave this as its address.
     Address(String),
 }
 
 impl Acceptor {
     pub(super) async fn run(self: Arc<Self>, mut listener: Listener) {
-        let platform = &*self.endpoint.platform;
+        let platform = &*self.dialer.endpoint.platform;
         let admission = Admission::default();
         while let Some(accepted) = listener.next().await {
             let has_evicted = match accepted {
@@ -75,34 +79,58 @@ impl Acceptor {
     }
 
     async fn serve(self: Arc<Self>, stream: Stream, slot: Slot) {
-        let mut own = self.own.clone();
+        let mut own = self.dialer.own.clone();
         own.callee = self.store.get().copied();
-        let accept = self.endpoint.accept(
+        let accept = self.dialer.endpoint.accept(
             stream,
             &own,
             || slot.set_class(Class::Handshaking),
             |why| self.log_refusal(why),
         );
-        let Ok((connection, hello)) = accept.await else { return };
+        let Ok((connection, hello, credential)) = accept.await else { return };
+        let caller = Caller::new(credential, &self.dialer);
         // The handshake may have come before this member knew its store.
         let is_misdirected =
             async { own.callee.is_none() && !hello.is_for(*self.store.wait().await) };
         tokio::select! {
             biased;
             true = is_misdirected => {}
-            () = self.serve_accepted(connection, &hello, &slot) => {}
+            () = self.serve_accepted(connection, &hello, &caller, &slot) => {}
         }
     }
 
-    async fn serve_accepted(&self, connection: Connection, hello: &Hello, slot: &Slot) {
+    async fn serve_accepted(
+        &self,
+        connection: Connection,
+        hello: &Hello,
+        caller: &Caller<'_>,
+        slot: &Slot,
+    ) {
+        slot.set_class(match hello.is_rpc {
+            // Strangers must not evict the connections of members.
+            _ if caller.is_stranger() => Class::Admin,
+            true if hello.is_admin() => Class::Admin,
+            true => Class::Forwarding,
+            false => Class::Lane,
+        });
         if hello.is_rpc {
-            slot.set_class(if hello.is_admin() { Class::Admin } else { Class::Forwarding });
-            return server::serve(connection, &self.service, slot, hello.is_operator()).await;
+            return server::serve(connection, &self.service, slot, caller, hello.is_operator())
+                .await;
         }
-        slot.set_class(Class::Lane);
         let Connection { mut reader, mut writer } = connection;
         let recv_loop = async {
             let address = Arc::<str>::from(&*hello.address);
+            while caller.is_stranger() {
+                let Ok(message) = reader.next().await else { return };
+                let inbound = if caller.is_stranger() {
+                    self.log_refusal(format!("member {} at {address:?}: {STRANGER}", hello.from));
+                    Inbound::Stranger(message, address.clone())
+                } else {
+                    slot.set_class(Class::Lane);
+                    Inbound::Message(message, address.clone())
+                };
+                let Ok(()) = self.inbox.send((hello.from, inbound)).await else { return };
+            }
             // A sender that takes this member for another is not to be dialled.
             let mut next = if hello.to == ANY_MEMBER {
                 reader.next().await.map(|message| Inbound::Message(message, address.clone()))

@@ -134,6 +134,13 @@ impl Dialer {
         }
     }
 
+    /// Returns the addresses of all members, including this one.
+    #[cfg(feature = "tls")]
+    pub(super) fn all_addresses(&self) -> Vec<String> {
+        let addresses = lock(&self.addresses);
+        addresses.values().flat_map(BTreeMap::values).chain([&self.own.address]).cloned().collect()
+    }
+
     /// Returns the member's distinct addresses, the preferred one first.
     pub(super) fn addresses(&self, member: MemberId) -> VecDeque<String> {
         let mut distinct = VecDeque::new();

@@ -9,6 +9,7 @@ use lessor::MemberId;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
+use super::caller::Credential;
 use super::frame::Connection;
 use super::platform::{Platform, Stream, timeout};
 use super::resolver::Resolver;
@@ -293,14 +294,17 @@ impl Endpoint {
         Ok(Connection::new(self.platform.clone(), stream))
     }
 
-    /// The other end of [`dial`](Self::dial). It also returns whether the caller may be a peer, and not only a client.
-    pub(crate) async fn secure_incoming(&self, stream: Stream) -> io::Result<(Connection, bool)> {
-        let (stream, may_be_peer) = match &self.security {
-            Security::None => (stream, true),
+    /// The other end of [`dial`](Self::dial). It also returns what the caller has proved.
+    pub(crate) async fn secure_incoming(
+        &self,
+        stream: Stream,
+    ) -> io::Result<(Connection, Credential)> {
+        let (stream, credential) = match &self.security {
+            Security::None => (stream, Credential::Peer),
             #[cfg(feature = "tls")]
             Security::Tls(tls) => tls.accept(stream).await?,
         };
-        Ok((Connection::new(self.platform.clone(), stream), may_be_peer))
+        Ok((Connection::new(self.platform.clone(), stream), credential))
     }
 
     async fn connect_once(&self, address: &Resolved<'_>, hello: &Hello) -> io::Result<Connection> {
@@ -329,7 +333,7 @@ impl Endpoint {
         own: &Hello,
         on_first_byte: impl FnOnce(),
         on_refusal: impl Fn(String),
-    ) -> io::Result<(Connection, Hello)> {
+    ) -> io::Result<(Connection, Hello, Credential)> {
         let handshake = async {
             // The buffer holds only the first byte; later reads bypass it.
             let mut stream = BufReader::with_capacity(1, stream);
@@ -338,14 +342,17 @@ impl Endpoint {
             }
             on_first_byte();
             let secured = self.secure_incoming(Box::new(stream)).await;
-            let (mut connection, may_be_peer) =
+            let (mut connection, credential) =
                 secured.inspect_err(|error| on_refusal(error.to_string()))?;
             let frame = connection.reader.read(MAX_HANDSHAKE_BYTES).await?;
-            let hello =
-                if may_be_peer { own.check(&frame) } else { Err(CLIENT_CERTIFICATE.into()) };
+            let hello = if let Credential::Client = credential {
+                Err(CLIENT_CERTIFICATE.into())
+            } else {
+                own.check(&frame)
+            };
             let refusal = hello.as_ref().err().inspect(|why| on_refusal((*why).clone()));
             connection.writer.send(refusal.map_or(&[], String::as_bytes)).await?;
-            Ok((connection, hello.map_err(io::Error::other)?))
+            Ok((connection, hello.map_err(io::Error::other)?, credential))
         };
         timeout(&*self.platform, HANDSHAKE_TIMEOUT, handshake).await?
     }

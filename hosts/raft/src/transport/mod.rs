@@ -5,6 +5,7 @@ use lessor::MemberId;
 mod acceptor;
 pub(crate) mod activity;
 mod admission;
+mod caller;
 pub(crate) mod describe;
 mod dialer;
 pub(crate) mod frame;
@@ -44,6 +45,12 @@ pub trait Transport: Send + 'static {
     #[doc(hidden)]
     fn reply_to_last_sender(&mut self, to: MemberId, message: Vec<u8>) {
         self.send(to, message);
+    }
+
+    /// Whether the last message may come from a client instead of a member. Not a stable API.
+    #[doc(hidden)]
+    fn is_last_sender_stranger(&self) -> bool {
+        false
     }
 
     /// Notes that the last message did come from this member. Not a stable API.

@@ -32,6 +32,7 @@ pub struct Tcp {
     inbox: mpsc::Receiver<(MemberId, Inbound)>,
     /// The address of the last message's sender.
     last_sender: Arc<str>,
+    is_last_sender_stranger: bool,
     outsiders: Outsiders,
     /// The last unverified address that was logged for each member.
     claimed: BTreeMap<MemberId, String>,
@@ -75,13 +76,12 @@ impl Tcp {
         others: impl IntoIterator<Item = (MemberId, String)>,
     ) -> io::Result<Self> {
         let (listener, port) = PortGuard::wrap(endpoint.platform.listen(listen).await?);
-        let dialer = Arc::new(Dialer::new(endpoint.clone(), own.clone()));
+        let dialer = Arc::new(Dialer::new(endpoint, own));
         let (sender, inbox) = mpsc::channel(knobs::UNREAD_MESSAGES.get());
         let service = Arc::new(OnceLock::new());
         let own_store = Arc::new(SetOnce::new());
         let acceptor = Arc::new(Acceptor {
-            endpoint,
-            own,
+            dialer: dialer.clone(),
             store: own_store.clone(),
             inbox: sender,
             service: service.clone(),
@@ -96,6 +96,7 @@ impl Tcp {
             idle: BTreeSet::new(),
             inbox,
             last_sender: Arc::default(),
+            is_last_sender_stranger: false,
             outsiders: Outsiders::default(),
             claimed: BTreeMap::new(),
             own_store,
@@ -185,13 +186,14 @@ impl Transport for Tcp {
 
     async fn recv(&mut self) -> (MemberId, Vec<u8>) {
         loop {
-            match self.inbox.recv().await {
-                Some((from, Inbound::Message(message, address))) => {
+            let Some((from, inbound)) = self.inbox.recv().await else { return pending().await };
+            self.is_last_sender_stranger = matches!(inbound, Inbound::Stranger(..));
+            match inbound {
+                Inbound::Message(message, address) | Inbound::Stranger(message, address) => {
                     self.last_sender = address;
                     return (from, message);
                 }
-                Some((from, Inbound::Address(address))) => self.handle_handshake(from, address),
-                None => pending().await,
+                Inbound::Address(address) => self.handle_handshake(from, address),
             }
         }
     }
@@ -200,6 +202,10 @@ impl Transport for Tcp {
         // This host may be able to reach the sender only at a configured address.
         self.send(to, message.clone());
         self.outsiders.send(&self.dialer, to, &self.last_sender, message);
+    }
+
+    fn is_last_sender_stranger(&self) -> bool {
+        self.is_last_sender_stranger
     }
 
     fn accept_last_sender(&mut self, member: MemberId) {

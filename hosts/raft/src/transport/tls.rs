@@ -4,13 +4,14 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::{fmt, io};
 
-use tokio_rustls::rustls::client::verify_server_cert_signed_by_trust_anchor;
+use tokio_rustls::rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use tokio_rustls::rustls::version::TLS13;
 use tokio_rustls::rustls::{ClientConfig, CommonState, RootCertStore, ServerConfig};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
+use super::caller::Credential;
 use super::pem::{PemFile, TlsError, explain_handshake, provider};
 use super::platform::Stream;
 use crate::lock;
@@ -34,6 +35,22 @@ struct Loaded {
     /// Why these authorities do not vouch for this certificate.
     distrust: Option<TlsError>,
     restriction: Option<Restriction>,
+    /// Whether these authorities sign the certificates of clients too.
+    is_shared_with_clients: bool,
+}
+
+/// A caller's certificate, of an authority that signs for clients too.
+pub(crate) struct SharedCertificate(CertificateDer<'static>);
+
+impl SharedCertificate {
+    /// Whether a peer that dials this address would accept the certificate.
+    pub(super) fn names(&self, address: &str) -> bool {
+        let (Ok(certificate), Ok(host)) = (ParsedCertificate::try_from(&self.0), host(address))
+        else {
+            return false;
+        };
+        verify_server_name(&certificate, &host).is_ok()
+    }
 }
 
 /// Says why a certificate of a trusted authority is not that of a member.
@@ -80,6 +97,7 @@ impl Tls {
             return Err(error);
         }
         new.restriction.clone_from(&current.restriction);
+        new.is_shared_with_clients = current.is_shared_with_clients;
         if current.check_own().is_ok() {
             new.check_own()?;
         }
@@ -94,6 +112,14 @@ impl Tls {
         let mut loaded = lock(&self.0);
         loaded.restriction = Some(restriction);
         loaded.check_own().err()
+    }
+
+    /// Says whether the authorities sign the certificates of clients too. If so, and there is no
+    /// [restriction](Self::restrict), a caller's certificate must name a member's host. Open connections are kept. Only
+    /// for `lessor-server`; not a stable API.
+    #[doc(hidden)]
+    pub fn set_shared_with_clients(&self, is_shared: bool) {
+        lock(&self.0).is_shared_with_clients = is_shared;
     }
 
     /// The files of the authorities and of the certificate, as they are in use. Only for `lessor-server`; not a stable
@@ -113,31 +139,35 @@ impl Tls {
 
     /// Opens a connection to the member at an address.
     pub(crate) async fn connect(&self, stream: Stream, address: &str) -> io::Result<Stream> {
-        let (host, _) = address.rsplit_once(':').unwrap_or((address, ""));
-        let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
-        let name = ServerName::try_from(host).map_err(io::Error::other)?;
+        let name = host(address)?;
         let connector = TlsConnector::from(lock(&self.0).client.clone());
         let stream = connector.connect(name, stream).await.map_err(explain_handshake)?;
         self.check_peer(stream.get_ref().1)?;
         Ok(Box::new(stream))
     }
 
-    /// Accepts a connection, and returns also whether its certificate may be a member's.
-    pub(crate) async fn accept(&self, stream: Stream) -> io::Result<(Stream, bool)> {
+    /// Accepts a connection, and returns also what its certificate proves.
+    pub(crate) async fn accept(&self, stream: Stream) -> io::Result<(Stream, Credential)> {
         let acceptor = TlsAcceptor::from(lock(&self.0).server.clone());
         let stream = acceptor.accept(stream).await.map_err(explain_handshake)?;
         self.check_peer(stream.get_ref().1)?;
-        let may_be_peer = self.may_be_peer(stream.get_ref().1);
-        Ok((Box::new(stream), may_be_peer))
+        let credential = self.credential(stream.get_ref().1);
+        Ok((Box::new(stream), credential))
     }
 
-    /// A member is a server too. That tells it from the clients of the same authority, unless a restriction does.
-    fn may_be_peer(&self, connection: &CommonState) -> bool {
-        let Some([certificate, chain @ ..]) = connection.peer_certificates() else { return false };
-        let roots = match &*lock(&self.0) {
-            Loaded { restriction: Some(_), .. } => return true,
-            Loaded { roots, .. } => roots.clone(),
+    /// A member is a server too, at a member's host. That tells it from the clients of the same authority, unless a
+    /// restriction does.
+    fn credential(&self, connection: &CommonState) -> Credential {
+        let Some([certificate, chain @ ..]) = connection.peer_certificates() else {
+            return Credential::Client;
         };
+        let loaded = lock(&self.0);
+        if loaded.restriction.is_some() {
+            return Credential::Peer;
+        }
+        let roots = loaded.roots.clone();
+        let needs_host = loaded.is_shared_with_clients && !loaded.is_own(certificate);
+        drop(loaded);
         let algorithms = provider().signature_verification_algorithms.all;
         let verify = |parsed| {
             verify_server_cert_signed_by_trust_anchor(
@@ -148,7 +178,13 @@ impl Tls {
                 algorithms,
             )
         };
-        ParsedCertificate::try_from(certificate).and_then(verify).is_ok()
+        match ParsedCertificate::try_from(certificate).and_then(verify) {
+            Ok(()) if needs_host => {
+                Credential::Shared(SharedCertificate(certificate.clone().into_owned()))
+            }
+            Ok(()) => Credential::Peer,
+            Err(_) => Credential::Client,
+        }
     }
 
     fn check_peer(&self, connection: &CommonState) -> io::Result<()> {
@@ -194,7 +230,12 @@ impl Loaded {
             server: Arc::new(server),
             distrust,
             restriction: None,
+            is_shared_with_clients: false,
         })
+    }
+
+    fn is_own(&self, certificate: &CertificateDer<'_>) -> bool {
+        self.files[1].certificates().is_ok_and(|chain| chain[0] == *certificate)
     }
 
     fn check_own(&self) -> Result<(), TlsError> {
@@ -202,5 +243,33 @@ impl Loaded {
             return Ok(());
         };
         restriction(&file.certificates()?[0]).map_err(|why| file.error(why))
+    }
+}
+
+fn host(address: &str) -> io::Result<ServerName<'static>> {
+    let (host, _) = address.rsplit_once(':').unwrap_or((address, ""));
+    let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
+    ServerName::try_from(host).map_err(io::Error::other)
+}
+
+#[cfg(test)]
+mod tests {
+    use test_support::certificates::{authority, issue};
+
+    use super::*;
+
+    #[test]
+    fn certificate_names_a_host() {
+        let authority = authority("shared", None);
+        for (name, address, other) in [
+            ("one.members.test", "One.Members.test:2380", "two.members.test:2380"),
+            ("*.members.test", "one.members.test:2380", "one.clients.test:2380"),
+            ("10.0.0.1", "10.0.0.1:2380", "10.0.0.11:2380"),
+            ("fd00::1", "[fd00:0::1]:2380", "[fd00::2]:2380"),
+        ] {
+            let identity = issue(&authority, &[name], |_| {});
+            let certificate = SharedCertificate(identity.certificate.der().clone());
+            assert!(certificate.names(address) && !certificate.names(other), "{name}");
+        }
     }
 }

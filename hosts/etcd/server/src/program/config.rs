@@ -49,7 +49,7 @@ fn with_data_dir(
     let advertised = advertised_client_urls(&args, warnings);
     let listen = peer_listener(&args, &peer_url, warnings);
     let security = peer_security(&args, listen, &members, warnings)?;
-    let restricts_peers = peer_access::restrict(&args, &security, warnings)?;
+    peer_access::restrict(&args, &security, warnings)?;
     let native = args
         .listen_native_url
         .as_ref()
@@ -105,8 +105,8 @@ fn with_data_dir(
         clients: tls,
         peers: tls_of(&raft.security),
         native: native.as_ref().and_then(|listener| tls_of(&listener.security)),
-        restricts_peers,
     };
+    certificates.compare_authorities();
     let config = Config {
         platform,
         is_token_confirmed: data_dir

@@ -46,7 +46,6 @@ pub fn main() -> ExitCode {
         }
     };
     warnings.iter().for_each(|warning| warn!("{warning}"));
-    certificates.check_authorities();
     let outcome = runtime.block_on(run(config, &certificates, logs.clone()));
     // Do not wait for blocking tasks, because a commit may hang on the disk.
     runtime.shutdown_background();

@@ -1,15 +1,20 @@
 //! The peer port gives a caller nothing that the client port would refuse it.
 
 use lessor::MemberId;
-use lessor_raft::{Admin, Security, Tls};
+use lessor_raft::{Admin, AdminError, Security, Tls};
 use test_support::certificates::{self, Authority, DnType, ExtendedKeyUsagePurpose};
 use test_support::ports::free_address;
+use test_support::timing;
 
 use self::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
+use crate::bystanders::{assert_serve, start_all};
+use crate::cluster::put;
+use crate::pasts::{JOIN, kill_all};
 use crate::process::{Server, eventually};
 use crate::recovery::file;
 
-const WARNING: &str = "a client can download the store";
+/// What a member logs when it refuses a call or a message.
+const REFUSAL: &str = "names no member's host";
 const FILES: &str = "--cert-file member --key-file member --trusted-ca-file clients \
     --peer-cert-file member --peer-key-file member --peer-trusted-ca-file peers";
 
@@ -30,6 +35,33 @@ fn issue_for(authority: &Authority, name: &str, usages: &[ExtendedKeyUsagePurpos
         it.distinguished_name.push(DnType::OrganizationName, "member");
     });
     identity.key.serialize_pem() + &identity.certificate.pem()
+}
+
+/// A key and its certificate for these hosts alone.
+fn issue_at(authority: &Authority, hosts: &[&str], usages: &[ExtendedKeyUsagePurpose]) -> String {
+    let identity = certificates::issue(authority, hosts, |it| {
+        it.extended_key_usages = usages.into();
+        it.distinguished_name.push(DnType::CommonName, "caller");
+    });
+    identity.key.serialize_pem() + &identity.certificate.pem()
+}
+
+/// A client of the peer port at `peer`, with this key and certificate.
+fn admin(server: &Server, peer: &str, identity: &str) -> Admin {
+    write(server, "caller", identity);
+    let [peers, own] = ["peers", "caller"].map(|name| file(server, name));
+    let security = Security::Tls(Tls::load(peers, &own, &own).unwrap());
+    Admin::new(&security, "leases", MemberId(0), peer)
+}
+
+/// Whether the member hands out its store. Any failure but a refusal is retried.
+async fn downloads(admin: &Admin) -> bool {
+    let download = async || match admin.download().await {
+        Ok(_) => Some(true),
+        Err(AdminError::Forbidden(_)) => Some(false),
+        Err(_) => None,
+    };
+    timing::eventually("a backup or its refusal", download).await
 }
 
 fn write(server: &Server, name: &str, text: &str) {
@@ -81,23 +113,6 @@ async fn allowed_names() {
         server.logged("reloaded the certificates for peers").await;
         eventually(async || is_served("member").await).await;
         assert!(!is_served("client").await, "{flags}");
-        assert_eq!(server.times_logged(WARNING), 0);
-    }
-}
-
-#[tokio::test]
-async fn shared_authority_warning() {
-    let root = authority(None);
-    let (mut server, _) = prepare(&root, "");
-    let in_chain = authority(Some(&root));
-    write(&server, "member", &(issue(&in_chain, "member") + &in_chain.pem()));
-    server.spawn().ready().await;
-    assert_eq!(server.times_logged(WARNING), 1);
-    for (reloads, parent) in (1..).zip([None, Some(&root), Some(&in_chain)]) {
-        let before = server.times_logged(WARNING);
-        write(&server, "clients", &authority(parent).pem());
-        eventually(async || server.times_logged("reloaded the certificates") == reloads).await;
-        assert_eq!(server.times_logged(WARNING), before + usize::from(parent.is_some()));
     }
 }
 
@@ -126,4 +141,199 @@ async fn client_certificate_is_no_peer_certificate() {
         })
         .await;
     }
+}
+
+#[tokio::test]
+async fn shared_authority_needs_a_members_host() {
+    let root = authority(None);
+    let (mut server, peer) = prepare(&root, "");
+    server.spawn().ready().await;
+    for usages in [&[][..], &[ClientAuth, ServerAuth]] {
+        for hosts in [&[][..], &["client.test", "127.0.0.2"]] {
+            let client = admin(&server, &peer, &issue_at(&root, hosts, usages));
+            assert!(!downloads(&client).await, "{hosts:?} {usages:?}");
+            // A call on behalf of a member is no different.
+            for client in [client.clone(), client.in_member(peer.clone())] {
+                for result in [
+                    client.register(MemberId(4), "127.0.0.1:1").await,
+                    client.add(MemberId(4)).await,
+                    client.remove(MemberId(4)).await,
+                    client.demote().await,
+                ] {
+                    assert!(matches!(result, Err(AdminError::Forbidden(_))), "{result:?}");
+                }
+                eventually(async || client.status().await.is_ok()).await;
+            }
+        }
+        let operator = issue_at(&root, &["operator.test", "127.0.0.1"], usages);
+        assert!(downloads(&admin(&server, &peer, &operator)).await);
+    }
+}
+
+#[tokio::test]
+async fn allowed_name_needs_no_members_host() {
+    let root = authority(None);
+    for flags in [
+        "--peer-cert-allowed-cn member,caller",
+        "--peer-cert-allowed-hostname member.test,operator.test",
+    ] {
+        let (mut server, peer) = prepare(&root, flags);
+        server.spawn().ready().await;
+        assert!(downloads(&admin(&server, &peer, &issue_at(&root, &["operator.test"], &[]))).await);
+    }
+}
+
+#[tokio::test]
+async fn own_certificate_needs_no_members_host() {
+    let root = authority(None);
+    let advertised = free_address().replace("127.0.0.1", "localhost");
+    let (mut server, peer) =
+        prepare(&root, &format!("--initial-advertise-peer-urls https://{advertised}"));
+    let own = issue(&root, "member");
+    write(&server, "member", &own);
+    server.spawn().ready().await;
+    assert!(downloads(&admin(&server, &peer, &own)).await);
+    assert!(!downloads(&admin(&server, &peer, &issue(&root, "member"))).await);
+}
+
+#[tokio::test]
+async fn authorities_are_compared_at_each_reload() {
+    let root = authority(None);
+    let (mut server, peer) = prepare(&root, "");
+    let in_chain = authority(Some(&root));
+    write(&server, "clients", &authority(None).pem());
+    server.spawn().ready().await;
+    let caller = admin(&server, &peer, &issue_at(&root, &["operator.test"], &[]));
+    assert!(downloads(&caller).await, "the authorities are separate");
+    let reload = async |name, text: String, side| {
+        let reloaded = format!("reloaded the certificates for {side}");
+        let before = server.times_logged(&reloaded);
+        write(&server, name, &text);
+        eventually(async || server.times_logged(&reloaded) > before).await;
+    };
+    reload("clients", root.pem(), "clients").await;
+    assert!(!downloads(&caller).await);
+    reload("member", issue(&in_chain, "member") + &in_chain.pem(), "peers").await;
+    assert!(!downloads(&caller).await);
+    for parent in [None, Some(&root), Some(&in_chain)] {
+        reload("clients", authority(parent).pem(), "clients").await;
+        assert_eq!(downloads(&caller).await, parent.is_none());
+    }
+}
+
+/// Members with one authority for clients and peers. Each certificate names only its member's host.
+struct Cluster {
+    root: Authority,
+    peers: Vec<String>,
+}
+
+impl Cluster {
+    fn new(hosts: &[&str]) -> Self {
+        let peers = hosts.iter().map(|host| free_address().replace("127.0.0.1", host)).collect();
+        Self { root: authority(None), peers }
+    }
+
+    /// A member that lists the first `size` members. It serves the test's client without TLS.
+    fn member(&self, id: usize, size: usize, flags: &str) -> Server {
+        let list =
+            self.peers[..size].iter().zip(1..).map(|(peer, id)| format!("{id}=https://{peer}"));
+        let (host, port) = self.peers[id - 1].split_once(':').unwrap();
+        let flags = format!(
+            "{FILES} --name {id} --data-dir . --listen-peer-urls https://127.0.0.1:{port} \
+            --listen-client-http-urls https://{} --initial-cluster {} {flags}",
+            free_address(),
+            Vec::from_iter(list).join(",")
+        );
+        let server = Server::new("http", &flags);
+        ["peers", "clients"].iter().for_each(|name| write(&server, name, &self.root.pem()));
+        write(&server, "member", &issue_at(&self.root, &[host], &[]));
+        server
+    }
+
+    async fn start(&self, size: usize) -> Vec<Server> {
+        let mut servers = Vec::from_iter((1..=size).map(|id| self.member(id, size, "")));
+        start_all(&mut servers).await;
+        put(&servers[0], "a", "", 0).await;
+        servers
+    }
+
+    /// Adds a member as `lessor-raft member add` does.
+    async fn add(&self, first: &Server, id: usize) {
+        let admin = admin(first, &self.peers[0], &issue_at(&self.root, &["127.0.0.1"], &[]));
+        let member = MemberId(id as u64);
+        eventually(async || {
+            admin.promote().await.is_ok()
+                && admin.register(member, &self.peers[id - 1]).await.is_ok()
+                && admin.add(member).await.is_ok()
+        })
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn joiner_at_a_new_host() {
+    let cluster = Cluster::new(&["127.0.0.1", "127.0.0.1", "127.0.0.1", "localhost"]);
+    let mut servers = cluster.start(3).await;
+    servers[2].signal("TERM").await;
+    servers.push(cluster.member(4, 4, JOIN));
+    servers[3].spawn().logged("member started").await;
+    assert_eq!(servers[0].times_logged(REFUSAL), 0);
+    cluster.add(&servers[0], 4).await;
+    servers[3].ready().await;
+    let operator = issue_at(&cluster.root, &["localhost"], &[]);
+    let joiner = admin(&servers[3], &cluster.peers[3], &operator);
+    eventually(async || joiner.promote().await.is_ok()).await;
+
+    // Member 3 has never heard of its leader, and is needed for the quorum from now on.
+    servers[2].spawn().ready().await;
+    servers.remove(0).signal("TERM").await;
+    assert_serve(&servers, 1).await;
+
+    // No list of members 2 and 3 has the new host, so they have it from their stores.
+    kill_all(&mut servers).await;
+    start_all(&mut servers).await;
+    assert_serve(&servers, 1).await;
+}
+
+#[tokio::test]
+async fn member_at_an_unknown_host() {
+    let mut cluster = Cluster::new(&["127.0.0.1"; 3]);
+    let mut servers = cluster.start(3).await;
+    servers[2].signal("TERM").await;
+    cluster.peers[2] = free_address().replace("127.0.0.1", "localhost");
+    let flags = cluster.member(3, 3, "").arguments[2..].join(" ");
+    write(&servers[2], "member", &issue_at(&cluster.root, &["localhost"], &[]));
+    servers[2].respawn(&flags);
+    for server in &servers[..2] {
+        server.logged(REFUSAL).await;
+    }
+    assert_serve(&servers[..2], 1).await;
+    let first = admin(&servers[0], &cluster.peers[0], &issue(&cluster.root, "operator"));
+    let roster = timing::eventually("a roster", async || first.roster().await.ok()).await;
+    assert_eq!(roster.at(&cluster.peers[2]), None);
+    assert_eq!(servers[2].times_logged("ready to serve"), 0);
+
+    // A certificate that names the old host too lets the member move.
+    servers[2].signal("TERM").await;
+    write(&servers[2], "member", &issue_at(&cluster.root, &["localhost", "127.0.0.1"], &[]));
+    servers[2].spawn().ready().await;
+    assert_serve(&servers, 1).await;
+}
+
+/// A forced member knows no host of its old cluster, which must still give way to it.
+#[tokio::test]
+async fn old_cluster_meets_the_forced_member() {
+    let cluster = Cluster::new(&["127.0.0.1", "localhost", "localhost"]);
+    let mut servers = cluster.start(3).await;
+    assert_serve(&servers, 1).await;
+    kill_all(&mut servers).await;
+    let flags = cluster.member(1, 1, "--force-new-cluster").arguments[2..].join(" ");
+    servers[0].respawn(&flags).ready().await;
+    put(&servers[0], "ab", "", 0).await;
+    servers[1..].iter_mut().for_each(|old| _ = old.spawn());
+    for old in &mut servers[1..] {
+        old.logged("by a recovered one").await;
+        assert_eq!(old.exit().await.code(), Some(1));
+    }
+    assert_serve(&servers[..1], 2).await;
 }

@@ -19,6 +19,7 @@ use crate::knobs;
 use crate::storage::backup::BackupSource;
 use crate::storage::spool::Spool;
 use crate::transport::admission::Slot;
+use crate::transport::caller::{Caller, STRANGER};
 use crate::transport::frame::Connection;
 use crate::transport::platform::{Platform, run_blocking};
 
@@ -39,6 +40,7 @@ pub(in crate::transport) async fn serve(
     Connection { reader, mut writer }: Connection,
     service: &OnceLock<Service>,
     slot: &Slot,
+    caller: &Caller<'_>,
     is_operator: bool,
 ) {
     let (replies, mut queued) = mpsc::channel(knobs::UNSENT_CALLS.get());
@@ -60,7 +62,7 @@ pub(in crate::transport) async fn serve(
                     None => return,
                     Some((id, Call::Cancel)) => cancels.remove(&id).iter().for_each(AbortHandle::abort),
                     Some((id, call)) => {
-                        let (work, cancel) = abortable(async move { (id, dispatch(service.get(), call, backup, is_operator).await) });
+                        let (work, cancel) = abortable(async move { (id, dispatch(service.get(), call, backup, caller, is_operator).await) });
                         cancels.insert(id, cancel);
                         // The calls share one task, whose tokio budget would make every ready call yield in turn.
                         running.push(unconstrained(work));
@@ -81,8 +83,13 @@ async fn dispatch(
     service: Option<&Service>,
     call: Call,
     backup: &OnceCell<Spool>,
+    caller: &Caller<'_>,
     is_operator: bool,
 ) -> Reply {
+    // A joiner needs the status and the roster before it is added.
+    if !matches!(call, Call::Status | Call::Roster) && caller.is_stranger() {
+        return Reply::Forbidden(STRANGER.to_owned());
+    }
     if let Some(why) = service.and_then(|service| service.admin_refusal)
         && !is_always_served(&call, is_operator)
     {

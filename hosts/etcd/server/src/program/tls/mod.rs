@@ -18,17 +18,13 @@ pub(super) struct Certificates {
     pub(super) peers: Option<Tls>,
     /// The TLS settings for native clients.
     pub(super) native: Option<Tls>,
-    /// Whether a peer's certificate needs an allowed name.
-    pub(super) restricts_peers: bool,
 }
 
 impl Certificates {
-    /// Warns if the peer port accepts the certificates of clients.
-    pub(super) fn check_authorities(&self) {
-        if let Self { clients: Some(clients), peers: Some(peers), restricts_peers: false, .. } =
-            self
-        {
-            peer_access::check_authorities(peers, clients);
+    /// Tells the peer port whether its authorities sign the certificates of clients too.
+    pub(super) fn compare_authorities(&self) {
+        if let Self { clients: Some(clients), peers: Some(peers), .. } = self {
+            peers.set_shared_with_clients(peer_access::shares_authority(peers, clients));
         }
     }
 }

@@ -7,7 +7,6 @@ use lessor_raft::{Security, Tls};
 use tokio_rustls::rustls::client::verify_server_name;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 use tokio_rustls::rustls::server::ParsedCertificate;
-use tracing::warn;
 
 use super::certificate::Certificate;
 use super::clients::ClientTls;
@@ -15,16 +14,16 @@ use crate::program::flags::Args;
 
 const FLAGS: &str = "--peer-cert-allowed-cn or --peer-cert-allowed-hostname";
 
-/// Applies the allowed names, and returns whether there are any.
+/// Applies the allowed names, if there are any.
 pub(crate) fn restrict(
     args: &Args,
     security: &Security,
     warnings: &mut Vec<String>,
-) -> Result<bool, String> {
+) -> Result<(), String> {
     let names = args.peer_cert_allowed_cn.clone();
     let hosts = args.peer_cert_allowed_hostname.clone();
     let own_refusal = match (names.is_empty(), hosts.is_empty(), security) {
-        (true, true, _) => return Ok(false),
+        (true, true, _) => return Ok(()),
         (false, false, _) => return Err(format!("set {FLAGS}, not both")),
         (false, true, Security::Tls(tls)) => {
             tls.restrict(Arc::new(move |it| check_common_name(it, &names)))
@@ -36,7 +35,7 @@ pub(crate) fn restrict(
     };
     warnings
         .extend(own_refusal.map(|why| format!("members with these flags refuse this one: {why}")));
-    Ok(true)
+    Ok(())
 }
 
 fn check_common_name(certificate: &CertificateDer<'_>, allowed: &[String]) -> Result<(), String> {
@@ -63,16 +62,9 @@ fn check_hosts(certificate: &CertificateDer<'_>, allowed: &[ServerName<'_>]) -> 
     ))
 }
 
-/// Warns if a peer port without allowed names accepts the certificates of clients.
-pub(crate) fn check_authorities(peers: &Tls, clients: &ClientTls) {
-    if let Some(clients) = clients.certificate_files()
-        && is_trusted_by(&clients, &peers.certificate_files())
-    {
-        warn!(
-            "an authority in --trusted-ca-file is in --peer-trusted-ca-file too, or below one there, so a client can \
-            download the store through the peer port, unless its certificate is only for clientAuth; use separate authorities, or set {FLAGS}"
-        );
-    }
+/// Whether the certificate of a client passes the peer port's TLS handshake.
+pub(super) fn shares_authority(peers: &Tls, clients: &ClientTls) -> bool {
+    clients.certificate_files().is_some_and(|it| is_trusted_by(&it, &peers.certificate_files()))
 }
 
 /// Whether the peers' authorities trust an authority of the clients. Each argument has a side's authorities and its own

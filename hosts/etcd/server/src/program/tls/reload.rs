@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use lessor::driver::{Runtime as _, TokioRuntime};
+use lessor_raft::Tls;
 use tracing::{info, warn};
 
 use super::Certificates;
@@ -15,18 +16,19 @@ pub(in crate::program) async fn run(certificates: &Certificates) -> Infallible {
     let mut errors = [None, None, None];
     while certificates.clients.is_some() || certificates.peers.is_some() {
         tokio::time::sleep(RELOAD_INTERVAL).await;
-        let Certificates { clients, peers, native, .. } = certificates.clone();
+        let certificates = certificates.clone();
         let reload = move || {
-            [
-                clients.map(|it| it.reload()),
-                peers.map(|it| it.reload()),
-                native.map(|it| it.reload()),
-            ]
+            let results = [
+                certificates.clients.as_ref().map(|it| it.reload()),
+                certificates.peers.as_ref().map(Tls::reload),
+                certificates.native.as_ref().map(Tls::reload),
+            ];
+            if results.iter().any(|result| matches!(result, Some(Ok(true)))) {
+                certificates.compare_authorities();
+            }
+            results
         };
         let results = TokioRuntime::new().run_blocking(reload).await;
-        if results.iter().any(|result| matches!(result, Some(Ok(true)))) {
-            certificates.check_authorities();
-        }
         for ((result, logged), side) in
             results.into_iter().zip(&mut errors).zip(["clients", "peers", "lessor's own clients"])
         {
