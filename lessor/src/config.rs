@@ -101,7 +101,7 @@ pub struct Config {
     /// Default `None`: `open` and a driver on `LocalLog` generate a random one, anything else uses zero.
     pub hash_key: Option<u128>,
     /// A number that is mixed into the IDs that a [`Member`](crate::Member) picks, so that two engines pick different
-    /// ones. Equal salts give equal IDs.
+    /// ones. Equal salts give equal IDs in equal terms.
     ///
     /// The IDs of a term count up from a base that is derived from the salt and the term. IDs are therefore not secret:
     /// a lessee can guess those of others. A store that is restored from an older copy repeats its terms, so a

@@ -49,15 +49,15 @@ impl<B: Backend> Startup<B> {
         } else {
             stored = self.recover(&config, runtime, stored).await?;
         }
-        if let Some(micros) = clock {
-            let Stored { applied: after, digest, .. } = stored;
-            let applied = after.next().max(LogIndex(micros));
+        let Stored { applied: after, digest, .. } = stored;
+        let applied = clock.map_or(after, |micros| after.next().max(LogIndex(micros)));
+        let id_salt = config.id_salt.unwrap_or(stored.id_salt);
+        let replica = Replica::open(&config, Stored { applied, ..stored }, id_salt)
+            .map_err(DriverError::of_replica)?;
+        if applied > after {
             let skip = Transaction { after, applied, digest, reset: false, changes: Vec::new() };
             self.commit(runtime, skip).await?;
-            stored.applied = applied;
         }
-        let id_salt = config.id_salt.unwrap_or(stored.id_salt);
-        let replica = Replica::open(&config, stored, id_salt).map_err(DriverError::of_replica)?;
         let member = replica.member();
         info!(target: TARGET, applied = member.applied().0, leases = member.lessor().len(), "lease engine opened");
         if !log_waits {

@@ -27,7 +27,8 @@ struct Promotion {
 
 impl Recovery {
     pub(super) fn new(announcement: &LeaseRecord, length: Duration) -> Self {
-        Self { id: announcement.id, length, waited: announcement.waited(), promotion: None }
+        let waited = Duration::from_millis(announcement.waited_ms());
+        Self { id: announcement.id, length, waited, promotion: None }
     }
 
     pub(super) fn announcement(&self) -> LeaseRecord {

@@ -81,13 +81,13 @@ impl LeaseRecord {
     }
 
     pub(crate) fn announcement(id: LeaseId, waited: Duration) -> Self {
-        let waited = Ttl::from(waited).min(Ttl::MAX).as_millis();
+        let waited = u64::try_from(waited.as_millis()).unwrap_or(u64::MAX).min(ANNOUNCED - 1);
         Self { id, ttl: Ttl::from_secs(1), remaining: Some(Ttl::from_millis(ANNOUNCED + waited)) }
     }
 
     /// How long the engine has waited since this announcement.
-    pub(crate) fn waited(&self) -> Duration {
-        Duration::from_millis(self.remaining.map_or(0, Ttl::as_millis) % ANNOUNCED)
+    pub(crate) fn waited_ms(&self) -> u64 {
+        self.remaining.map_or(0, Ttl::as_millis) % ANNOUNCED
     }
 
     pub(crate) fn is_retired(&self) -> bool {

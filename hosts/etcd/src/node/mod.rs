@@ -169,8 +169,19 @@ impl Node {
     /// Gets a read index from the leader. A `grant_once` that finds its lease is a ReadIndex round whose response has
     /// the index, and it is forwarded like any request.
     async fn read_index(&self) -> Result<LogIndex, Error> {
-        let find =
-            |handle: Arc<Handle>| async move { handle.grant_once(READ_INDEX, Ttl::MAX).await };
+        let find = |handle: Arc<Handle>| async move {
+            loop {
+                match handle.grant_once(READ_INDEX, Ttl::MAX).await {
+                    // A recovery has retired the lease. It has no keys, so a new one can take its place.
+                    Err(error) if error.refusal() == Some(lessor::Error::LeaseExists) => {}
+                    found => return found,
+                }
+                match handle.revoke(READ_INDEX.lease()).await {
+                    Err(error) if error.refusal().is_none() => return Err(error),
+                    _ => {}
+                }
+            }
+        };
         Ok(self.retry_read(find).await?.index)
     }
 

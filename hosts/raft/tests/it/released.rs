@@ -78,7 +78,8 @@ fn restore_released_stores_and_backups() {
         unpack(name, &source);
         lessor_raft::restore(source, &path, LogIndex(1_000), prepare).unwrap();
         let mut store = prepare(RedbBackend::open(path).unwrap());
-        let snapshot = store.load().unwrap().snapshot;
+        let mut snapshot = store.load().unwrap().snapshot;
+        assert!(snapshot.leases.pop().unwrap().is_announcement(), "{name}");
         let leases = Vec::from_iter(snapshot.leases.iter().map(|lease| lease.id));
         assert_eq!(leases, [-2, 1, 6_849_699_114_789_888_053].map(lease), "{name}");
         let mut items = vec![("a".into(), lease(1)), (Item::new(&b"lock\xff"[..]), lease(-2))];

@@ -7,7 +7,7 @@ use redb::{ReadTransaction, WriteTransaction};
 use super::RedbBackend;
 use super::tables::{META, MetaTable};
 use crate::backend::Stored;
-use crate::{Change, LogIndex, Transaction, Ttl, Write};
+use crate::{Change, LogIndex, Transaction, Write};
 
 /// The applied index at the last announcement. Any later entry outdates it.
 const RECOVERED_AT: &str = "recovered_at";
@@ -50,7 +50,7 @@ pub(super) fn save_announcement(
             && row.is_announcement()
         {
             meta.insert(RECOVERED_AT, transaction.applied.0)?;
-            meta.insert(WAITED, Ttl::from(row.waited()).as_millis())?;
+            meta.insert(WAITED, row.waited_ms())?;
         } else if let Change::Write(Write::DeleteLease(_)) = change {
             meta.remove(RECOVERED_AT)?;
             meta.remove(WAITED)?;

@@ -24,8 +24,9 @@ impl Backend for Deferring {
         MemoryBackend::new().load()
     }
 
-    fn commit(&mut self, _: Transaction) -> Result<(), BackendError> {
-        unreachable!("it defers every commit")
+    fn commit(&mut self, transaction: Transaction) -> Result<(), BackendError> {
+        assert_eq!(transaction.changes, [], "it defers all but the start's skip to the clock");
+        Ok(())
     }
 
     fn defer(&mut self, transaction: &Transaction) -> bool {

@@ -8,6 +8,8 @@ use lessor::backend::{Backend, MemoryBackend, RedbBackend};
 use lessor::driver::{Driver, Handle, LocalLog, TokioRuntime};
 use lessor::{Config, LeaseId};
 
+use super::recovery::Manual;
+
 #[tokio::test]
 async fn fresh_stores_generate_distinct_ids() {
     let directory = tempfile::tempdir().unwrap();
@@ -19,7 +21,7 @@ async fn fresh_stores_generate_distinct_ids() {
     assert_ne!(picked[0], picked[1]);
 }
 
-/// A manually built driver draws no salt, but its stores do.
+/// A driver on a manual clock draws no salt, but its stores do.
 #[tokio::test]
 async fn fresh_drivers_generate_distinct_ids() {
     let directory = tempfile::tempdir().unwrap();
@@ -83,7 +85,7 @@ async fn open(path: &Path) -> Handle {
 }
 
 async fn driven(store: impl Backend, config: &Config) -> Handle {
-    let runtime = TokioRuntime::new();
+    let runtime = Manual(TokioRuntime::new());
     let log = LocalLog::new();
     let (handle, driver) = Driver::open(config, runtime, store, log).await.unwrap();
     drop(tokio::spawn(driver.run()));

@@ -168,7 +168,7 @@ impl Backend for Shared {
 }
 
 /// A clock that does not know the date.
-struct Manual(TokioRuntime);
+pub(super) struct Manual(pub(super) TokioRuntime);
 
 impl Runtime for Manual {
     fn now(&self) -> lessor::Instant {

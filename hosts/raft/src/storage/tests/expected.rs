@@ -137,6 +137,7 @@ impl State {
         let mut others = stores.by_member.clone();
         let own = others.remove(&1).unwrap_or_default();
         log.stakes = Some(Stakes::resumed(own, others.into_keys()));
+        log.waited = Some(std::time::Duration::ZERO);
         Self { log, is_barred: false }
     }
 }

@@ -406,7 +406,8 @@ impl Machine {
 }
 
 pub(super) fn lease_ids(stored: &Stored) -> Vec<i64> {
-    let mut ids = Vec::from_iter(stored.snapshot.leases.iter().map(|lease| lease.id.get()));
+    let leases = stored.snapshot.leases.iter().filter(|row| !row.is_announcement());
+    let mut ids = Vec::from_iter(leases.map(|lease| lease.id.get()));
     ids.sort_unstable();
     ids
 }

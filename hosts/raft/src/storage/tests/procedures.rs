@@ -3,8 +3,8 @@
 
 use std::path::Path;
 
-use lessor::LogIndex;
 use lessor::backend::Backend as _;
+use lessor::{LeaseRecord, LogIndex};
 use test_support::fuzz::Case;
 
 use super::batches::grants;
@@ -73,6 +73,11 @@ impl Machine {
             stored.applied == MIN_INDEX,
             "expected index {MIN_INDEX}, but the store has {}",
             stored.applied
+        );
+
+        assert!(
+            stored.snapshot.leases.iter().any(LeaseRecord::is_announcement),
+            "expected the store to announce its recovery, but it has no such row"
         );
 
         let report = result.ok().flatten();
