@@ -4,7 +4,6 @@
 use std::ffi::{CStr, CString};
 use std::io::Write as _;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::atomic::{AtomicPtr, Ordering};
 use std::sync::{Arc, Mutex};
 use std::{mem, ptr};
 
@@ -12,23 +11,9 @@ use libc::{
     addrinfo, c_char, c_int, c_long, c_void, sockaddr, sockaddr_in, sockaddr_in6, socklen_t,
 };
 
+use crate::interpose::{errno, overrides, result};
 use crate::process::{Call, Process, draw_outside_process, is_run, lock, may_start_thread};
 use crate::sys::Errno;
-
-/// Defines a function of libc. In its body, the name after `as` calls libc's own.
-macro_rules! overrides {
-    ($(fn $name:ident as $real:ident($($argument:ident: $type:ty),*) -> $result:ty $body:block)*) => {$(
-        #[unsafe(no_mangle)]
-        unsafe extern "C" fn $name($($argument: $type),*) -> $result {
-            static REAL: AtomicPtr<c_void> = AtomicPtr::new(ptr::null_mut());
-            let address = next(&REAL, concat!(stringify!($name), "\0"));
-            // SAFETY: libc's function of this name has this signature.
-            let $real = unsafe { mem::transmute::<*mut c_void, unsafe extern "C" fn($($type),*) -> $result>(address) };
-            // SAFETY: see the header of this module.
-            unsafe { $body }
-        }
-    )*};
-}
 
 overrides! {
     fn socket as real(domain: c_int, kind: c_int, protocol: c_int) -> c_int {
@@ -116,10 +101,6 @@ overrides! {
         after_write(fd, real(fd, buffer, length, flags))
     }
 
-    fn writev as real(fd: c_int, buffers: *const libc::iovec, length: c_int) -> isize {
-        after_write(fd, real(fd, buffers, length))
-    }
-
     // std's `connect_timeout` waits here.
     fn poll as real(fds: *mut libc::pollfd, length: libc::nfds_t, timeout: c_int) -> c_int {
         let has_socket = |process: &Arc<Process>| (0..length as usize).any(|at| process.find((*fds.add(at)).fd).is_some());
@@ -145,14 +126,6 @@ overrides! {
 
     fn getpid as real() -> libc::pid_t {
         Process::current().and_then(|process| process.settings.process_id).unwrap_or_else(|| real())
-    }
-
-    fn close as real(fd: c_int) -> c_int {
-        if Process::current().is_some_and(|process| process.close(fd)) {
-            // A child that another thread is starting may hold a copy of the descriptor, and so delay its close.
-            libc::shutdown(fd, libc::SHUT_RDWR);
-        }
-        real(fd)
     }
 
     fn fcntl as real(fd: c_int, command: c_int, argument: c_long) -> c_int {
@@ -252,21 +225,6 @@ pub fn raise_sigterm() {
     }
 }
 
-/// Returns the address of libc's own function. The cache is not a `OnceLock`, which could wait on a futex and so
-/// re-enter the `syscall` override.
-fn next(cache: &AtomicPtr<c_void>, name: &str) -> *mut c_void {
-    if cache.load(Ordering::Relaxed).is_null() {
-        // SAFETY: the name ends in a zero.
-        cache.store(
-            unsafe { libc::dlsym(libc::RTLD_NEXT, name.as_ptr().cast()) },
-            Ordering::Relaxed,
-        );
-    }
-    let address = cache.load(Ordering::Relaxed);
-    assert!(!address.is_null(), "the simulator needs a dynamically linked libc, with {name}");
-    address
-}
-
 fn simulated(fd: c_int) -> Option<(Arc<Process>, u64)> {
     let process = Process::current()?;
     process.find(fd).map(|inode| (process, inode))
@@ -278,33 +236,29 @@ fn after_read(fd: c_int, count: isize) -> isize {
     {
         None => count,
         Some(0) => 0,
-        Some(error) => result(Err(error)) as isize,
+        Some(error) => result(Err(error)),
     }
 }
 
-fn after_write(fd: c_int, count: isize) -> isize {
+pub(crate) fn before_close(fd: c_int) {
+    if Process::current().is_some_and(|process| process.close(fd)) {
+        // A child that another thread is starting may hold a copy of the descriptor, and so delay its close.
+        // SAFETY: the call takes no pointer.
+        unsafe { libc::shutdown(fd, libc::SHUT_RDWR) };
+    }
+}
+
+pub(crate) fn after_write(fd: c_int, count: isize) -> isize {
     let has_ended = count < 0 && [libc::EPIPE, libc::ECONNRESET].contains(&errno());
     match has_ended.then(|| take_error(fd)).flatten() {
         None => count,
-        Some(0) => result(Err(libc::EPIPE)) as isize,
-        Some(error) => result(Err(error)) as isize,
+        Some(0) => result(Err(libc::EPIPE)),
+        Some(error) => result(Err(error)),
     }
 }
 
 fn take_error(fd: c_int) -> Option<Errno> {
     Process::current()?.take_error(fd)
-}
-
-fn errno() -> Errno {
-    std::io::Error::last_os_error().raw_os_error().unwrap_or_default()
-}
-
-fn result(result: Result<c_int, Errno>) -> c_int {
-    result.unwrap_or_else(|errno| {
-        // SAFETY: the pointer is to this thread's `errno`.
-        unsafe { *libc::__errno_location() = errno };
-        -1
-    })
 }
 
 /// Reads a socket address. `address` must point to `length` bytes.

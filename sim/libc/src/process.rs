@@ -16,6 +16,7 @@ thread_local! {
     /// Guards `CURRENT`, whose first use on a thread allocates to register a destructor. This flag has no destructor.
     static HAS_ENTERED: Cell<bool> = const { Cell::new(false) };
     static IS_SIMULATION: Cell<bool> = const { Cell::new(false) };
+    static HAS_REFUSED_THREAD: Cell<bool> = const { Cell::new(false) };
     /// On the thread of a run, the state of the generator that stands in for the system's.
     static RUN_RANDOM: Cell<Option<u64>> = const { Cell::new(None) };
 }
@@ -166,8 +167,16 @@ pub(crate) fn draw_outside_process() -> u8 {
 pub(crate) fn may_start_thread() -> bool {
     match Process::current() {
         Some(process) => process.admits_thread.swap(false, Ordering::Relaxed),
-        None => !IS_SIMULATION.get(),
+        None => {
+            HAS_REFUSED_THREAD.set(IS_SIMULATION.get());
+            !IS_SIMULATION.get()
+        }
     }
+}
+
+/// Whether this simulation has refused a thread outside any process, since the last call.
+pub fn take_refused_thread() -> bool {
+    HAS_REFUSED_THREAD.take()
 }
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

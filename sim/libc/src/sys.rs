@@ -9,7 +9,7 @@ use std::process::Command;
 
 use libc::c_int;
 
-pub(crate) type Errno = c_int;
+pub(crate) use crate::interpose::Errno;
 
 /// The buffer size for each direction of a socket. It is below Linux's default limit, so that all machines grant it.
 pub(crate) const BUFFER_BYTES: usize = 128 << 10;
