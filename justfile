@@ -125,7 +125,7 @@ check-msrv:
         echo "Rust $oldest is missing; run: rustup toolchain install $oldest --profile minimal" >&2
         exit 1
     }
-    cargo "+$oldest" check --locked --package lessor --package lessor-raft --package lessor-raft-cli --package lessor-spec \
+    cargo "+$oldest" check --locked --package lessor --package lessor-raft --package lessor-raft-cli --package lessor-spec --package lessor-test \
         --package lessor-sim --package lessor-server --all-features --target-dir "${CARGO_TARGET_DIR:-target}/msrv"
 
 # runs the manual and the examples of a release, by default the last, against today's crates (docs/internals/releasing.md)

@@ -30,6 +30,12 @@ fn store_keeps_its_contract() {
     BackendSuite::new(|| SqliteStore::open(&path)).values(Values).run(1).unwrap();
 }
 
+#[test]
+fn store_survives_power_cuts() {
+    lessor_test::check_backend(|directory| SqliteStore::open(&directory.join("leases.sqlite")))
+        .unwrap();
+}
+
 /// The copy lacks a client's lock, whose token is the highest so far.
 #[tokio::test(start_paused = true)]
 async fn restored_copy_has_one_holder() {

@@ -10,13 +10,13 @@ use lessor::{
     Checkpoint, Command, Entry, Error, HostCommand, Input, Item, LeaseId, LeaseRecord, Snapshot,
     Ticket, Ttl,
 };
-use serde::Serialize;
 
 use crate::digest::digest;
 
 /// The expected state of a [`Lessor`](lessor::Lessor) after the same calls. Times are in nanoseconds; a lease's stored
 /// TTLs are in milliseconds.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 pub struct Core {
     /// The maximum number of expired leases emitted per second.
     pub rate: usize,
@@ -38,7 +38,8 @@ pub struct Core {
 }
 
 /// A lease.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 pub struct Row {
     ttl: u64,
     remaining: Option<u64>,
@@ -53,14 +54,16 @@ pub struct Row {
     waiting: Vec<(Ticket, bool)>,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 enum Proposed {
     Left,
     Unset,
 }
 
 /// The expected result and effects of a call, apart from its writes.
-#[derive(PartialEq, Eq, Debug, Serialize)]
+#[derive(PartialEq, Eq, Debug)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 pub struct Expected {
     /// The result of a command.
     pub result: Result<(), Error>,

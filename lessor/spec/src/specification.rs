@@ -7,7 +7,6 @@ use lessor::{
     Checkpoint, Command, Config, Entry, Error, Input, Instant, LeaseId, LogIndex, MemberId,
     MemberInput, Proposal, Request, RequestError, Response, Role, StateAt, Ticket, Ttl,
 };
-use serde::Serialize;
 
 use crate::core::{Core, Expected, nanos};
 use crate::store::Store;
@@ -19,9 +18,10 @@ pub(crate) type Answer = Result<Response, RequestError>;
 /// Call [`input`](Self::input) before the member handles an input, and [`handled`](Self::handled) afterwards, before
 /// polling outputs. Call [`output`](Self::output) before executing each output, and [`settled`](Self::settled) when
 /// none is left.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 pub struct Specification {
-    #[serde(skip)]
+    #[cfg_attr(feature = "serde", serde(skip))]
     pub(crate) config: Config,
     /// The model of the member's lessor.
     pub(crate) core: Core,
@@ -69,27 +69,30 @@ pub struct Specification {
     /// In-flight grants by sequence number, until they are applied or lost.
     pub(crate) granting: BTreeMap<u64, LeaseId>,
     /// The grants that the current input has settled.
-    #[serde(skip)]
+    #[cfg_attr(feature = "serde", serde(skip))]
     pub(crate) granted: Vec<LeaseId>,
     /// The sequence number of the member's latest proposal without a deadline: a checkpoint, or the revoke of an
     /// expired lease.
     pub(crate) last_internal: u64,
 }
 
-#[derive(Clone, Copy, Debug, Serialize)]
+#[derive(Clone, Copy, Debug)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 pub(crate) struct Leadership {
     pub(crate) term: u64,
     pub(crate) barrier: u64,
 }
 
-#[derive(Clone, Copy, Debug, Serialize)]
+#[derive(Clone, Copy, Debug)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 pub(crate) struct Held {
     pub(crate) until: u64,
     pub(crate) over: bool,
 }
 
 /// A pending request, or the pending revokes of expired leases.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 pub(crate) struct Task {
     pub(crate) work: Work,
     /// The arrival time, but no earlier than the latest timeout.
@@ -99,14 +102,16 @@ pub(crate) struct Task {
     pub(crate) stage: Stage,
 }
 
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 pub(crate) enum Work {
     Request { ticket: Ticket, request: Request },
     Revoke(Vec<LeaseId>),
 }
 
 /// What a task waits for.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 pub(crate) enum Stage {
     /// The response to a ReadIndex with a number above `after`.
     ReadIndex { after: u64 },
@@ -125,7 +130,8 @@ pub(crate) enum Stage {
 }
 
 /// The numbers of the latest ReadIndex sent, and of the latest one with a response.
-#[derive(Clone, Copy, Default, Debug, Serialize)]
+#[derive(Clone, Copy, Default, Debug)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 pub(crate) struct ReadIndexes {
     pub(crate) asked: u64,
     pub(crate) answered: u64,
@@ -133,7 +139,8 @@ pub(crate) struct ReadIndexes {
     pub(crate) lost: bool,
 }
 
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 pub(crate) struct Decided {
     pub(crate) answer: Answer,
     /// The index that must be durable before the response is sent.
@@ -148,7 +155,8 @@ pub(crate) struct Decided {
 }
 
 /// The outputs that the latest input must cause.
-#[derive(Clone, Default, Debug, Serialize)]
+#[derive(Clone, Default, Debug)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 pub(crate) struct Required {
     pub(crate) answers: BTreeMap<Ticket, Decided>,
     /// Pages that are due now if the index is complete.
@@ -165,7 +173,8 @@ pub(crate) struct Required {
 }
 
 /// A command that must be proposed.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize)]
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 pub(crate) enum ExpectedCommand {
     Exactly(Command),
     /// A grant with a generated ID.
@@ -173,7 +182,8 @@ pub(crate) enum ExpectedCommand {
 }
 
 /// Outputs that the member has queued and the host has not polled, and the latest proposal number.
-#[derive(Clone, Default, Debug, Serialize)]
+#[derive(Clone, Default, Debug)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 pub(crate) struct Queued {
     pub(crate) proposal: (u64, u64),
     pub(crate) proposals: VecDeque<Proposal>,

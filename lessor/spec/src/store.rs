@@ -6,13 +6,13 @@ use lessor::{
     Change, Command, Entry, HostCommand, Item, LeaseId, LeaseRecord, Request, Snapshot, StateAt,
     Transaction, Write,
 };
-use serde::Serialize;
 
 use crate::display::{self, count};
 use crate::{Clause, Core, Deviation};
 
 /// The state that a member's commits produce, beside the state that the log prescribes.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 pub(crate) struct Store {
     /// The index up to which commits were issued (`handed`), and up to which they are durable (`durable`).
     pub(crate) handed: u64,

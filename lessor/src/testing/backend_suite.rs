@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use super::power_cuts::PowerSupply;
 use super::store_model::{Commands, MAX_QUEUE_ITEM_BYTES, Model};
 use crate::backend::{Backend, BackendError, Stored};
 use crate::{Change, Command, HostCommand, LeaseId, LogIndex, Snapshot, Transaction};
@@ -13,7 +14,7 @@ const STEPS: u32 = 280;
 #[error("the store breaks the rule `{rule}`: {evidence}")]
 pub struct BackendViolation {
     rule: &'static str,
-    evidence: String,
+    pub(super) evidence: String,
 }
 
 impl BackendViolation {
@@ -52,7 +53,7 @@ pub trait HostValues<B> {
 
 /// Commits a random workload to a store, and checks it against the contract of [`Backend`].
 ///
-/// It cannot cut the power, or start a second process. `docs/reference/contracts.md` lists what is left to other tests.
+/// It starts no second process, and cuts the power only [with `lessor-test`](Self::run_power_cuts). `docs/reference/contracts.md` lists what is left to other tests.
 ///
 /// ```
 /// use lessor::backend::RedbBackend;
@@ -111,7 +112,34 @@ impl<'a, B: Backend> BackendSuite<'a, B> {
     ///
     /// The first rule that is broken.
     pub fn run(self, seed: u64) -> Result<(), BackendViolation> {
-        let Self { open, values, examples, checks_lock, max_item_bytes, has_large_cases } = self;
+        let Self { max_item_bytes, has_large_cases, .. } = self;
+        self.with_run(seed, |run| {
+            let store = run.random_steps()?;
+            if has_large_cases { run.large_cases(store, max_item_bytes) } else { Ok(()) }
+        })
+    }
+
+    /// Cuts the power of the store eight times, to check the rules `durable` and `atomic`. `power` is the
+    /// `lessor_test::Directory` in which `open` opens the store, and must be empty. The first cut comes after `seed`
+    /// disk operations, so that a loop over seeds covers the store's creation.
+    ///
+    /// # Errors
+    ///
+    /// The first rule that is broken, with what the cut has lost.
+    pub fn run_power_cuts(
+        self,
+        power: &impl PowerSupply,
+        seed: u64,
+    ) -> Result<(), BackendViolation> {
+        self.with_run(seed, |run| run.power_cuts(power, seed))
+    }
+
+    fn with_run(
+        self,
+        seed: u64,
+        steps: impl FnOnce(&mut Run<'_, B>) -> Result<(), BackendViolation>,
+    ) -> Result<(), BackendViolation> {
+        let Self { open, values, examples, checks_lock, .. } = self;
         let values = values.as_deref();
         let put =
             |key: &str, value: &str, lease| values.expect("it has values").put(key, value, lease);
@@ -119,9 +147,7 @@ impl<'a, B: Backend> BackendSuite<'a, B> {
             if values.is_some() { Commands::Puts(&put) } else { Commands::Examples(examples) };
         let mut model = Model::new(commands, seed);
         model.deletes_by_lease = values.is_some_and(HostValues::deletes_by_lease);
-        let mut run = Run { open, values, checks_lock, model, salt: None };
-        let store = run.random_steps()?;
-        if has_large_cases { run.large_cases(store, max_item_bytes) } else { Ok(()) }
+        steps(&mut Run { open, values, checks_lock, model, salt: None })
     }
 }
 
@@ -149,11 +175,11 @@ pub fn backend_suite<B: Backend>(
     BackendSuite { examples: commands, checks_lock: false, ..BackendSuite::new(open) }.run(seed)
 }
 
-struct Run<'a, B> {
-    open: Box<dyn FnMut() -> Result<B, BackendError> + 'a>,
+pub(super) struct Run<'a, B> {
+    pub(super) open: Box<dyn FnMut() -> Result<B, BackendError> + 'a>,
     values: Option<&'a (dyn HostValues<B> + 'a)>,
     checks_lock: bool,
-    model: Model<'a>,
+    pub(super) model: Model<'a>,
     salt: Option<u64>,
 }
 
@@ -309,7 +335,11 @@ impl<B: Backend> Run<'_, B> {
         Ok(state.host)
     }
 
-    fn check(&self, rule: &'static str, store: &mut B) -> Result<Stored, BackendViolation> {
+    pub(super) fn check(
+        &self,
+        rule: &'static str,
+        store: &mut B,
+    ) -> Result<Stored, BackendViolation> {
         let mut stored = succeeds(rule, store.load())?;
         self.check_leases(rule, stored.applied, std::mem::take(&mut stored.snapshot))?;
         same(rule, "the digest", &stored.digest, &self.model.lessor.digest())?;
@@ -415,11 +445,14 @@ impl fmt::Debug for Text {
     }
 }
 
-fn violation(rule: &'static str, evidence: &str) -> BackendViolation {
+pub(super) fn violation(rule: &'static str, evidence: &str) -> BackendViolation {
     BackendViolation { rule, evidence: evidence.to_owned() }
 }
 
-fn succeeds<T>(rule: &'static str, result: Result<T, BackendError>) -> Result<T, BackendViolation> {
+pub(super) fn succeeds<T>(
+    rule: &'static str,
+    result: Result<T, BackendError>,
+) -> Result<T, BackendViolation> {
     result.map_err(|error| violation(rule, &format!("a call fails: {error}")))
 }
 

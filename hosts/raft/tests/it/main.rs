@@ -7,6 +7,8 @@ mod group;
 mod log_contract;
 mod membership;
 mod own_transport;
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+mod power_cuts;
 mod processes;
 mod released;
 mod remote;

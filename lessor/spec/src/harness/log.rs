@@ -4,11 +4,11 @@ use std::num::NonZeroU32;
 use std::time::Duration;
 
 use lessor::{Entry, LogIndex, MemberId, Proposal, Role, StateAt, Term};
-use serde::Serialize;
 
 use crate::Core;
 
-#[derive(Clone, Default, Serialize)]
+#[derive(Clone, Default)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 pub struct FakeLog {
     pub entries: Vec<Entry>,
     /// Proposals that are neither committed nor lost, oldest first, each with its proposer.

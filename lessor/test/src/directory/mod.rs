@@ -1,0 +1,269 @@
+//! A real directory that loses power.
+#![cfg_attr(
+    not(all(target_os = "linux", target_env = "gnu")),
+    allow(dead_code, reason = "no operation is seen")
+)]
+
+use std::io::{self, Write as _};
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, Once};
+use std::{fmt, fs};
+
+use tempfile::TempDir;
+
+use self::disk::{Disk, Image};
+use self::injection::Injector;
+pub use self::injection::{DiskOperation, Injected};
+pub use self::loss::Loss;
+use crate::lock;
+
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+mod content;
+#[cfg_attr(not(all(target_os = "linux", target_env = "gnu")), path = "absent.rs")]
+mod disk;
+mod injection;
+mod loss;
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+mod watcher;
+
+/// A temporary directory whose power can be cut. A clone is another handle to it, and the last one deletes it.
+///
+/// Any code can use it, with `std::fs` or through a library, on any thread. The model is fsync(2): a file's data needs
+/// the file's fsync, and a name needs that of its directory. `fdatasync`, `O_SYNC`, `O_DSYNC`, `msync`, `syncfs` and
+/// `sync` count too. A cut keeps or loses each other sector of 512 bytes, each change of a length and each change of a
+/// name. A rename is atomic.
+///
+/// It sees the calls of libc, so an fsync by a raw system call or by io_uring does not count. That needs Linux with
+/// glibc. Elsewhere a cut [loses nothing](Self::can_cut_power), and one line on stderr says so.
+///
+/// ```
+/// let directory = lessor_test::Directory::new()?;
+/// let path = directory.path().join("state");
+/// std::fs::write(&path, "7")?;
+/// std::fs::File::open(&path)?.sync_all()?;
+///
+/// directory.cut_power(0);
+/// let losses = directory.restart()?;
+/// # if directory.can_cut_power() {
+/// assert_eq!(losses[0].to_string(), "`state` was created, and its directory was not synced");
+/// assert!(!path.exists());
+/// # }
+/// # Ok::<(), std::io::Error>(())
+/// ```
+#[derive(Clone)]
+pub struct Directory(Arc<Shared>);
+
+struct Shared {
+    path: PathBuf,
+    state: Mutex<State>,
+    /// Counts failures and restarts, so it is even while a process may run.
+    epoch: Arc<AtomicU64>,
+    /// Last, so that the files are closed before they are deleted.
+    _parent: TempDir,
+}
+
+struct State {
+    disk: Disk,
+    fuse: Option<Fuse>,
+    injector: Option<Injector>,
+    /// What the power cut has left, until the restart.
+    image: Option<Image>,
+    interrupted: Option<String>,
+    /// Each is called just before a failure, and returns whether it is still needed.
+    listeners: Vec<Box<dyn FnMut() -> bool + Send>>,
+}
+
+/// A failure that is still to come.
+struct Fuse {
+    fault: Fault,
+    /// How many disk operations precede it.
+    operations: u32,
+    counts_only_syncs: bool,
+}
+
+#[derive(Clone, Copy)]
+enum Fault {
+    Kill,
+    PowerCut { seed: u64 },
+}
+
+/// Whether the directory has not failed since some moment. It takes no lock, so a listener may ask.
+pub(crate) struct Liveness {
+    epoch: Arc<AtomicU64>,
+    since: u64,
+}
+
+impl Directory {
+    /// Creates an empty directory below [`std::env::temp_dir`].
+    ///
+    /// # Errors
+    ///
+    /// If it cannot be created.
+    pub fn new() -> io::Result<Self> {
+        Self::with_prefix("lessor-test-")
+    }
+
+    #[doc(hidden)]
+    pub fn with_prefix(prefix: &str) -> io::Result<Self> {
+        let parent = tempfile::Builder::new().prefix(prefix).tempdir()?;
+        let path = parent.path().canonicalize()?.join("on");
+        fs::create_dir(&path)?;
+        let state = State {
+            disk: Disk::new(&path)?,
+            fuse: None,
+            injector: None,
+            image: None,
+            interrupted: None,
+            listeners: Vec::new(),
+        };
+        let epoch = Arc::default();
+        let directory =
+            Self(Arc::new(Shared { path, state: Mutex::new(state), epoch, _parent: parent }));
+        lock(&directory.0.state).disk.watch(&directory.0);
+        if !directory.can_cut_power() {
+            static SAID: Once = Once::new();
+            let text = "lessor-test: power cuts need Linux with glibc and /proc, so here they lose no data";
+            // `eprintln!` would be captured by the test harness.
+            SAID.call_once(|| drop(writeln!(io::stderr(), "{text}")));
+        }
+        Ok(directory)
+    }
+
+    /// The absolute path, which stays the same at a restart.
+    #[must_use]
+    pub fn path(&self) -> PathBuf {
+        self.0.path.clone()
+    }
+
+    /// Whether this system lets a power cut lose data, and come between two disk operations.
+    #[must_use]
+    pub fn can_cut_power(&self) -> bool {
+        Disk::is_supported()
+    }
+
+    /// Cuts the power, unless it has failed already. The code that uses the directory notices nothing, but whatever it
+    /// does from now on is lost. Drop it, and call [`restart`](Self::restart).
+    ///
+    /// The seed 0 loses everything that is not synced, 1 loses nothing, and any other a part.
+    pub fn cut_power(&self, seed: u64) {
+        self.0.fail(&mut lock(&self.0.state), Fault::PowerCut { seed });
+    }
+
+    /// Lets this many more disk operations happen, and [cuts the power](Self::cut_power) before the next. An operation
+    /// is a write, an fsync, or a change of a length or a name.
+    pub fn cut_power_after(&self, operations: u32, seed: u64) {
+        lock(&self.0.state).fuse =
+            Some(Fuse { fault: Fault::PowerCut { seed }, operations, counts_only_syncs: false });
+    }
+
+    /// Kills the process: every disk operation fails, so that destructors write nothing. Drop the code that uses the
+    /// directory, and call [`restart`](Self::restart). What is not synced stays in the page cache.
+    pub fn kill(&self) {
+        self.0.fail(&mut lock(&self.0.state), Fault::Kill);
+    }
+
+    /// Lets this many more disk operations happen, and [kills](Self::kill) the process before the next.
+    pub fn kill_after(&self, operations: u32) {
+        lock(&self.0.state).fuse =
+            Some(Fuse { fault: Fault::Kill, operations, counts_only_syncs: false });
+    }
+
+    pub(crate) fn kill_at_sync(&self, operations: u32) {
+        lock(&self.0.state).fuse =
+            Some(Fuse { fault: Fault::Kill, operations, counts_only_syncs: true });
+    }
+
+    /// Whether neither a power cut nor a kill has come since the last restart. A write counts as acknowledged only if
+    /// this holds after it.
+    #[must_use]
+    pub fn is_running(&self) -> bool {
+        self.0.is_running()
+    }
+
+    /// Ends a power cut or a kill, and cancels one that is still to come. After a cut it builds the directory anew from
+    /// what has survived, and returns what has not.
+    ///
+    /// # Errors
+    ///
+    /// If the files cannot be written.
+    pub fn restart(&self) -> io::Result<Vec<Loss>> {
+        let mut state = lock(&self.0.state);
+        state.fuse = None;
+        state.interrupted = None;
+        let losses = state.image.take().map(|image| state.disk.rebuild(image)).transpose()?;
+        self.0.epoch.fetch_add((!self.is_running()).into(), Ordering::AcqRel);
+        Ok(losses.unwrap_or_default())
+    }
+
+    /// Lets the simulator decide about each disk operation.
+    #[doc(hidden)]
+    pub fn set_injector(
+        &self,
+        injector: impl Fn(DiskOperation) -> Option<Injected> + Send + 'static,
+    ) {
+        lock(&self.0.state).injector = Some(Box::new(injector));
+    }
+
+    /// What the power cut has lost, until the restart.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn losses(&self) -> Vec<Loss> {
+        lock(&self.0.state).image.as_ref().map(|image| image.losses.clone()).unwrap_or_default()
+    }
+
+    /// The operation before which the directory has failed, in words.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn interrupted(&self) -> Option<String> {
+        lock(&self.0.state).interrupted.clone()
+    }
+
+    /// Whether any file has ever had data. Not a stable API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn was_written(&self) -> bool {
+        lock(&self.0.state).disk.was_written()
+    }
+
+    pub(crate) fn was_synced(&self) -> bool {
+        lock(&self.0.state).disk.was_synced()
+    }
+
+    pub(crate) fn liveness(&self) -> Liveness {
+        Liveness { epoch: self.0.epoch.clone(), since: self.0.epoch.load(Ordering::Acquire) }
+    }
+
+    pub(crate) fn before_failure(&self, listener: impl FnMut() -> bool + Send + 'static) {
+        lock(&self.0.state).listeners.push(Box::new(listener));
+    }
+}
+
+impl fmt::Debug for Directory {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Directory").field(&self.0.path).finish()
+    }
+}
+
+impl Shared {
+    fn is_running(&self) -> bool {
+        self.epoch.load(Ordering::Acquire).is_multiple_of(2)
+    }
+
+    fn fail(&self, state: &mut State, fault: Fault) {
+        state.fuse = None;
+        if self.is_running() {
+            state.listeners.retain_mut(|listener| listener());
+            self.epoch.fetch_add(1, Ordering::AcqRel);
+        }
+        if let (Fault::PowerCut { seed }, None) = (fault, &state.image) {
+            state.image = Some(state.disk.survivors(seed));
+        }
+    }
+}
+
+impl Liveness {
+    pub(crate) fn is_running(&self) -> bool {
+        self.since.is_multiple_of(2) && self.epoch.load(Ordering::Acquire) == self.since
+    }
+}

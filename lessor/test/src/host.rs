@@ -1,0 +1,59 @@
+//! The trait through which a test runs the user's host.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::Path;
+
+use lessor::{Config, Instant};
+
+use crate::{Call, Guarantees};
+
+/// Why a host has ended. Without a fault, that fails the test.
+pub type HostError = Box<dyn std::error::Error + Send + Sync>;
+
+/// One process of your host. Its event loop is the test's: each turn gets the time and the requests that have arrived.
+///
+/// The host may block on its files, which must be in the directory that it is given. It must read no clock, and must not
+/// sleep. A kill or a power cut drops it, and nothing that it writes or responds from then on counts.
+pub trait Host: Sized {
+    /// Starts the process from what `directory` holds, which is nothing at first. Use `config` for the core: its
+    /// checkpoint interval is short, so that checkpoints occur. Each start may have a clock with another origin.
+    ///
+    /// # Errors
+    ///
+    /// If the host cannot recover.
+    fn start(now: Instant, config: &Config, directory: &Path) -> Result<Self, HostError>;
+
+    /// Runs one turn of the loop: handles the calls, of which there may be none, and the timers that are due. A call may
+    /// be answered in a later turn.
+    ///
+    /// # Errors
+    ///
+    /// If the process would exit.
+    fn turn(&mut self, now: Instant, calls: Vec<Call>) -> Result<(), HostError>;
+
+    /// When the host needs its next turn even if no call arrives.
+    fn deadline(&self) -> Option<Instant>;
+
+    /// What the host promises. The default is everything but a standby.
+    fn guarantees() -> Guarantees {
+        Guarantees::default()
+    }
+
+    /// Checks a rule of your own after each start and each turn, such as that no key outlives its lease.
+    ///
+    /// # Errors
+    ///
+    /// What is wrong, which fails the test.
+    fn invariant(&self) -> Result<(), HostError> {
+        Ok(())
+    }
+}
+
+/// Turns a panic of the host into an error.
+pub fn caught<T>(work: impl FnOnce() -> Result<T, HostError>) -> Result<T, HostError> {
+    catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| {
+        let text =
+            panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied());
+        Err(format!("panicked: {}", text.unwrap_or("no message")).into())
+    })
+}

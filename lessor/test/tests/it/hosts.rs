@@ -1,0 +1,212 @@
+//! Each mistake is found and shrinks, and the host without it passes.
+
+use std::path::{Path, PathBuf};
+
+use lessor::{Config, Instant, LeaseId, Request, Ttl};
+use lessor_test::{Call, Failure, Guarantees, Host, HostError, RequestKind, Step, check, steps};
+use proptest::test_runner::{self, RngSeed, TestError, TestRunner};
+
+use crate::standby::{self, CORRECT, Standby, Store};
+
+/// The shrunk steps of a run of 256 cases, if it fails.
+pub(crate) fn search<H: Host>(seed: u64) -> Option<Vec<Step>> {
+    let config = test_runner::Config {
+        rng_seed: RngSeed::Fixed(seed),
+        failure_persistence: None,
+        ..Default::default()
+    };
+    match TestRunner::new(config).run(&steps(), |steps| Ok(check::<H>(&steps).map(drop)?)) {
+        Ok(()) => None,
+        Err(TestError::Fail(_, steps)) => Some(steps),
+        Err(TestError::Abort(why)) => panic!("{why}"),
+    }
+}
+
+pub(crate) fn grant(id: i64, secs: u64) -> Step {
+    Step::Call(Request::Grant { id: LeaseId::new(id), ttl: Ttl::from_secs(secs) })
+}
+
+#[test]
+fn correct_host_passes() {
+    if let Some(steps) = search::<Standby<CORRECT>>(0) {
+        check::<Standby<CORRECT>>(&steps).unwrap();
+        panic!("{steps:?} fails only sometimes");
+    }
+}
+
+macro_rules! mistakes {
+    ($($test:ident: $bug:ident,)*) => {$(
+        #[test]
+        #[cfg_attr(not(all(target_os = "linux", target_env = "gnu")), ignore = "it needs power cuts")]
+        fn $test() {
+            let steps = search::<Standby<{ standby::$bug }>>(0).expect("it is found");
+            let failure = check::<Standby<{ standby::$bug }>>(&steps).unwrap_err();
+            println!("{} steps: {failure}", steps.len());
+            check::<Standby<CORRECT>>(&steps).unwrap();
+        }
+    )*};
+}
+
+mistakes! {
+    no_directory_sync: NO_DIRECTORY_SYNC,
+    no_file_sync: NO_FILE_SYNC,
+    stale_takeover: STALE_TAKEOVER,
+    serves_unlocked: SERVES_UNLOCKED,
+    unsaved_token: UNSAVED_TOKEN,
+    volatile_ids: VOLATILE_IDS,
+    dirty_read: DIRTY_READ,
+    unsaved_renew: UNSAVED_RENEW,
+    unsynced_takeover: UNSYNCED_TAKEOVER,
+    unsaved_expiry: UNSAVED_EXPIRY,
+}
+
+/// The correct host, with a flaw in its adapter. `IS_DECLARED` says whether its guarantees admit the flaw.
+struct Flawed<const FLAW: u8, const IS_DECLARED: bool = false> {
+    host: Standby<CORRECT>,
+    _elsewhere: Option<tempfile::TempDir>,
+    turns: u32,
+}
+
+const DROPS_REVOKES: u8 = 0;
+const KEEPS_REVOKES: u8 = 1;
+const WRITES_ELSEWHERE: u8 = 2;
+const IS_ALWAYS_DUE: u8 = 3;
+const HAS_SLOW_CLOCK: u8 = 4;
+const BREAKS_INVARIANT: u8 = 5;
+const PANICS: u8 = 6;
+const IGNORES_ARRIVAL: u8 = 7;
+const GRANTS_ANOTHER: u8 = 8;
+const NONE: u8 = 9;
+
+impl<const FLAW: u8, const IS_DECLARED: bool> Flawed<FLAW, IS_DECLARED> {
+    const SLOWNESS: u64 = if FLAW == HAS_SLOW_CLOCK { 2 } else { 1 };
+}
+
+impl<const FLAW: u8, const IS_DECLARED: bool> Host for Flawed<FLAW, IS_DECLARED> {
+    fn guarantees() -> Guarantees {
+        use RequestKind::{GrantOnce, Items, Revoke, TimeToLive};
+        let alone = Guarantees::default().without_requests([GrantOnce, Items, TimeToLive]);
+        if IS_DECLARED { alone.without_durability().without_requests([Revoke]) } else { alone }
+    }
+
+    fn start(now: Instant, config: &Config, directory: &Path) -> Result<Self, HostError> {
+        let elsewhere = (FLAW == WRITES_ELSEWHERE).then(tempfile::tempdir).transpose()?;
+        let host =
+            Standby::start(now, config, elsewhere.as_ref().map_or(directory, |it| it.path()))?;
+        Ok(Self { host, _elsewhere: elsewhere, turns: 0 })
+    }
+
+    fn turn(&mut self, now: Instant, mut calls: Vec<Call>) -> Result<(), HostError> {
+        self.turns += 1;
+        let is_revoke = |call: &mut Call| matches!(call.request, Request::Revoke { .. });
+        match FLAW {
+            DROPS_REVOKES => calls.extract_if(.., is_revoke).for_each(drop),
+            KEEPS_REVOKES => {
+                calls.extract_if(.., is_revoke).for_each(|call| call.reply.send_when(|| None));
+            }
+            PANICS => assert!(self.turns < 3, "the third turn"),
+            IGNORES_ARRIVAL => calls.iter_mut().for_each(|call| call.arrived = now),
+            GRANTS_ANOTHER => {
+                for call in &mut calls {
+                    if let Request::Lookup { id } = &mut call.request {
+                        *id = LeaseId::new(1).unwrap();
+                    }
+                }
+            }
+            _ => {}
+        }
+        self.host.turn(Instant::from_nanos(now.as_nanos() / Self::SLOWNESS), calls)
+    }
+
+    fn deadline(&self) -> Option<Instant> {
+        if FLAW == IS_ALWAYS_DUE {
+            return Some(Instant::ZERO);
+        }
+        self.host.deadline().map(|at| Instant::from_nanos(at.as_nanos() * Self::SLOWNESS))
+    }
+
+    fn invariant(&self) -> Result<(), HostError> {
+        if FLAW == BREAKS_INVARIANT && self.turns > 0 {
+            Err("a key outlives its lease".into())
+        } else {
+            Ok(())
+        }
+    }
+}
+
+#[track_caller]
+fn assert_breaks<const FLAW: u8>(steps: &[Step], property: &str, words: &str) {
+    let failure = check::<Flawed<FLAW>>(steps).unwrap_err();
+    assert!(failure.property() == property && failure.to_string().contains(words), "{failure}");
+    check::<Flawed<NONE>>(steps).unwrap();
+}
+
+#[test]
+fn request_without_a_response_names_the_declaration() {
+    let steps = [Step::Call(Request::Revoke { id: LeaseId::new(1).unwrap() })];
+    assert_breaks::<DROPS_REVOKES>(&steps, "H4", "without_requests([RequestKind::Revoke])");
+    assert_breaks::<KEEPS_REVOKES>(&steps, "H4", "without_requests([RequestKind::Revoke])");
+    check::<Flawed<DROPS_REVOKES, true>>(&steps).unwrap();
+}
+
+#[test]
+#[cfg_attr(not(all(target_os = "linux", target_env = "gnu")), ignore = "it needs power cuts")]
+fn durable_host_must_write_in_its_directory() {
+    assert_breaks::<WRITES_ELSEWHERE>(&[grant(1, 5)], "H6", "without_durability");
+    check::<Flawed<WRITES_ELSEWHERE, true>>(&[grant(1, 5)]).unwrap();
+}
+
+#[test]
+fn timer_must_not_stay_due() {
+    assert_breaks::<IS_ALWAYS_DUE>(&[grant(1, 5)], "H5", "still due");
+}
+
+#[test]
+fn lease_must_end_on_time() {
+    assert_breaks::<HAS_SLOW_CLOCK>(&[grant(1, 5), Step::Wait(9_000)], "H2", "to have ended");
+}
+
+#[test]
+fn invariant_and_panic_fail() {
+    assert_breaks::<BREAKS_INVARIANT>(&[], "H7", "a key outlives its lease");
+    assert_breaks::<PANICS>(&[grant(1, 5)], "S43", "panicked: the third turn");
+}
+
+#[test]
+fn only_a_timely_renew_must_succeed() {
+    let renew = Step::Queue(Request::Renew { id: LeaseId::new(1).unwrap() });
+    assert_breaks::<IGNORES_ARRIVAL>(
+        &[grant(1, 2), renew.clone(), Step::Stall(3_000)],
+        "H1",
+        "in time",
+    );
+    check::<Flawed<IGNORES_ARRIVAL>>(&[grant(1, 2), Step::Stall(3_000), renew]).unwrap();
+}
+
+#[test]
+fn lease_needs_a_grant() {
+    let lookup = Step::Call(Request::Lookup { id: LeaseId::new(2).unwrap() });
+    assert_breaks::<GRANTS_ANOTHER>(&[grant(1, 5), lookup], "H3", "no request has granted");
+}
+
+#[test]
+#[cfg_attr(not(all(target_os = "linux", target_env = "gnu")), ignore = "it needs power cuts")]
+fn failure_says_if_no_fsync_was_seen() {
+    struct Unsynced(PathBuf);
+    impl Store for Unsynced {
+        fn open(directory: &Path, _: u8) -> Result<Self, HostError> {
+            Ok(Self(directory.join("state")))
+        }
+
+        fn load(&mut self) -> Result<Option<String>, HostError> {
+            Ok(std::fs::read_to_string(&self.0).ok())
+        }
+
+        fn save(&mut self, state: &str) -> Result<(), HostError> {
+            Ok(std::fs::write(&self.0, state)?)
+        }
+    }
+    let says_so = |failure: Failure| failure.to_string().contains("No fsync was seen");
+    assert!(says_so(check::<Standby<CORRECT, Unsynced>>(&[grant(1, 5)]).unwrap_err()));
+    assert!(!says_so(check::<Standby<{ standby::NO_FILE_SYNC }>>(&[grant(1, 5)]).unwrap_err()));
+}

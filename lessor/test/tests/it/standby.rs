@@ -1,0 +1,369 @@
+//! A host with a standby, and ten mistakes that it can make. The simulator's tests and those of the stores run it too.
+//!
+//! The process that holds the lock of a file is the primary. It saves its whole state, shortly after a change, and
+//! responds through channels.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+use std::sync::mpsc;
+use std::time::Duration;
+
+use lessor::{Command, Config, Effect, Error, Instant, Item, LeaseId, LeaseRecord, LeaseStatus};
+use lessor::{Lessor, LogIndex, Request, RequestError, Response, Snapshot, Ticket, Ttl};
+use lessor_test::{Call, Guarantees, Host, HostError, RequestKind};
+
+pub(crate) const CORRECT: u8 = 0;
+/// It renames the new state, but does not sync the directory.
+pub(crate) const NO_DIRECTORY_SYNC: u8 = 1;
+/// It renames the new state without syncing it.
+pub(crate) const NO_FILE_SYNC: u8 = 2;
+/// The standby takes over with the state that it read at its start.
+pub(crate) const STALE_TAKEOVER: u8 = 3;
+/// A demoted primary gives up the lock, but goes on serving.
+pub(crate) const SERVES_UNLOCKED: u8 = 4;
+/// A claim that changes nothing gets a token that is not saved.
+pub(crate) const UNSAVED_TOKEN: u8 = 5;
+/// Generated IDs come from a counter in memory.
+pub(crate) const VOLATILE_IDS: u8 = 6;
+/// A read is answered at once, although it shows changes that are not saved.
+pub(crate) const DIRTY_READ: u8 = 7;
+/// A renew does not save that it has cleared the lease's checkpoint.
+pub(crate) const UNSAVED_RENEW: u8 = 8;
+/// A new primary serves a state that its killed predecessor had yet to sync.
+pub(crate) const UNSYNCED_TAKEOVER: u8 = 9;
+/// An expiry is saved only with the next change.
+pub(crate) const UNSAVED_EXPIRY: u8 = 10;
+
+/// How long a change waits for others to share its save.
+const GROUP_COMMIT: Duration = Duration::from_millis(5);
+/// How often the standby tries the lock, and how long a demoted primary does not.
+const LOCK_INTERVAL: Duration = Duration::from_millis(200);
+const BACKOFF: Duration = Duration::from_secs(1);
+
+type Responder = mpsc::Sender<Result<Response, RequestError>>;
+
+/// Where the state is kept.
+pub(crate) trait Store: Sized {
+    fn open(directory: &Path, bug: u8) -> Result<Self, HostError>;
+    fn load(&mut self) -> Result<Option<String>, HostError>;
+    fn save(&mut self, state: &str) -> Result<(), HostError>;
+}
+
+/// One file, which each save replaces.
+pub(crate) struct Replaced {
+    directory: PathBuf,
+    bug: u8,
+}
+
+impl Store for Replaced {
+    fn open(directory: &Path, bug: u8) -> Result<Self, HostError> {
+        Ok(Self { directory: directory.to_owned(), bug })
+    }
+
+    fn load(&mut self) -> Result<Option<String>, HostError> {
+        if ![UNSYNCED_TAKEOVER, NO_DIRECTORY_SYNC].contains(&self.bug) {
+            File::open(&self.directory)?.sync_all()?;
+        }
+        match fs::read_to_string(self.directory.join("state")) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            text => Ok(Some(text?)),
+        }
+    }
+
+    fn save(&mut self, state: &str) -> Result<(), HostError> {
+        let mut file = File::create(self.directory.join("new"))?;
+        file.write_all(state.as_bytes())?;
+        if self.bug != NO_FILE_SYNC {
+            file.sync_all()?;
+        }
+        fs::rename(self.directory.join("new"), self.directory.join("state"))?;
+        if self.bug != NO_DIRECTORY_SYNC {
+            File::open(&self.directory)?.sync_all()?;
+        }
+        Ok(())
+    }
+}
+
+pub(crate) struct Standby<const BUG: u8, S = Replaced> {
+    config: Config,
+    directory: PathBuf,
+    lock: File,
+    /// When a standby next tries the lock.
+    lock_at: Instant,
+    /// `None` at the standby.
+    store: Option<S>,
+    lessor: Lessor,
+    /// Counts the commands, for fencing tokens and IDs.
+    index: LogIndex,
+    generated: i64,
+    stale: Option<String>,
+    save_at: Option<Instant>,
+    /// The responses that wait for the next save, and the renews that wait for the core.
+    held: Vec<(Responder, Result<Response, Error>)>,
+    renews: BTreeMap<Ticket, Responder>,
+    tickets: u64,
+}
+
+impl<const BUG: u8, S: Store> Host for Standby<BUG, S> {
+    fn guarantees() -> Guarantees {
+        use RequestKind::{GrantOnce, Host, Items, Leases, TimeToLive};
+        Guarantees::default()
+            .with_standby()
+            .without_requests([GrantOnce, Host, Items, Leases, TimeToLive])
+    }
+
+    fn start(now: Instant, config: &Config, directory: &Path) -> Result<Self, HostError> {
+        let stale = if BUG == STALE_TAKEOVER { S::open(directory, BUG)?.load()? } else { None };
+        let mut host = Self {
+            config: config.clone(),
+            directory: directory.to_owned(),
+            lock: File::create(directory.join("lock"))?,
+            lock_at: now,
+            store: None,
+            lessor: Lessor::new(config),
+            index: LogIndex(0),
+            generated: 0,
+            stale,
+            save_at: None,
+            held: Vec::new(),
+            renews: BTreeMap::new(),
+            tickets: 0,
+        };
+        host.try_takeover(now)?;
+        Ok(host)
+    }
+
+    fn turn(&mut self, now: Instant, calls: Vec<Call>) -> Result<(), HostError> {
+        for Call { request, arrived, reply, .. } in calls {
+            let (responder, response) = mpsc::channel();
+            reply.send_when(move || response.try_recv().ok());
+            self.handle(now, arrived, request, responder)?;
+        }
+        if self.store.is_none() && self.lock_at <= now {
+            self.try_takeover(now)?;
+        }
+        self.lessor.handle_timeout(now);
+        self.drain(now);
+        if self.save_at.is_none_or(|at| at <= now) {
+            self.save()?;
+        }
+        Ok(())
+    }
+
+    fn deadline(&self) -> Option<Instant> {
+        let lock_at = self.store.is_none().then_some(self.lock_at);
+        [lock_at, self.save_at, self.lessor.poll_timeout()].into_iter().flatten().min()
+    }
+}
+
+impl<const BUG: u8, S: Store> Standby<BUG, S> {
+    fn try_takeover(&mut self, now: Instant) -> Result<(), HostError> {
+        self.lock_at = now.saturating_add(LOCK_INTERVAL);
+        if self.store.is_some() || self.lock.try_lock().is_err() {
+            return Ok(());
+        }
+        let mut store = S::open(&self.directory, BUG)?;
+        let state = if BUG == STALE_TAKEOVER { self.stale.clone() } else { store.load()? };
+        let (index, snapshot) = state
+            .map_or(Some(Default::default()), |it| decode(&it))
+            .ok_or("the state is malformed")?;
+        self.index = index;
+        self.lessor.recover(now, &snapshot)?;
+        self.lessor.promote(now, self.config.extend);
+        self.store = Some(store);
+        Ok(())
+    }
+
+    fn handle(
+        &mut self,
+        now: Instant,
+        arrived: Instant,
+        request: Request,
+        responder: Responder,
+    ) -> Result<(), HostError> {
+        let is_read = matches!(request, Request::Lookup { .. } | Request::LeaseOf { .. });
+        #[expect(clippy::wildcard_enum_match_arm, reason = "`serve` has the others")]
+        let result = match request {
+            Request::Promote => {
+                self.try_takeover(now)?;
+                self.store.as_ref().map(|_| Response::Done).ok_or(Error::NotPrimary)
+            }
+            _ if self.store.is_none() => Err(Error::NotPrimary),
+            Request::Demote => {
+                self.step_down(now)?;
+                Ok(Response::Done)
+            }
+            Request::Renew { id } => {
+                self.tickets += 1;
+                self.renews.insert(Ticket(self.tickets), responder);
+                self.lessor.renew_received_at(now, arrived, Ticket(self.tickets), id);
+                self.drain(now);
+                return Ok(());
+            }
+            request => self.serve(now, request),
+        };
+        self.drain(now);
+        if is_read && BUG == DIRTY_READ {
+            let _ = responder.send(result.map_err(Into::into));
+        } else {
+            self.held.push((responder, result));
+        }
+        Ok(())
+    }
+
+    fn step_down(&mut self, now: Instant) -> Result<(), HostError> {
+        if BUG != SERVES_UNLOCKED {
+            self.lessor.demote(now);
+            self.drain(now);
+            self.save()?;
+            self.store = None;
+            self.lock_at = now.saturating_add(BACKOFF);
+        }
+        Ok(self.lock.unlock()?)
+    }
+
+    fn serve(&mut self, now: Instant, request: Request) -> Result<Response, Error> {
+        let command = match request {
+            Request::Grant { id, ttl } => {
+                self.generated += 1;
+                let number =
+                    if BUG == VOLATILE_IDS { self.generated } else { self.index.0.cast_signed() };
+                let id = id.or(LeaseId::new((1 << 50) + number)).expect("it is not 0");
+                let ttl = ttl.max(self.config.min_ttl);
+                return Ok(Response::Granted {
+                    id,
+                    ttl,
+                    index: self.apply(now, Command::Grant { id, ttl })?,
+                });
+            }
+            Request::Lookup { id } => {
+                let found = self.lessor.lookup(id).zip(self.lessor.remaining(now, id));
+                let items = self.lessor.items(id).cloned().collect();
+                return Ok(Response::Lookup(found.map(|(lease, remaining)| LeaseStatus {
+                    record: lease.record,
+                    remaining,
+                    items,
+                })));
+            }
+            Request::LeaseOf { item } => return Ok(Response::LeaseOf(self.lessor.lease_of(&item))),
+            Request::Attach { items, .. } | Request::Claim { items, .. }
+                if items.iter().any(|it| it.key().is_empty()) =>
+            {
+                return Err(Error::EmptyItem);
+            }
+            Request::Revoke { id } => Command::Revoke { id },
+            Request::Attach { id, items } => Command::Attach { id, items },
+            Request::Claim { id, items } => Command::Claim { id, items },
+            Request::Detach { id, items } => Command::Detach { id, items },
+            Request::GrantOnce { .. }
+            | Request::Renew { .. }
+            | Request::TimeToLive { .. }
+            | Request::Items { .. }
+            | Request::Leases { .. }
+            | Request::Promote
+            | Request::Demote
+            | Request::Host(_) => {
+                unreachable!("the host has declared that it lacks \"{request}\"")
+            }
+        };
+        Ok(Response::Applied { index: self.apply(now, command)? })
+    }
+
+    fn apply(&mut self, now: Instant, command: Command) -> Result<LogIndex, Error> {
+        let digest = self.lessor.digest();
+        self.lessor.apply(now, command)?;
+        self.index = self.index.next();
+        if BUG != UNSAVED_TOKEN || self.lessor.digest() != digest {
+            self.save_soon(now);
+        }
+        Ok(self.index)
+    }
+
+    fn drain(&mut self, now: Instant) {
+        while let Some(effect) = self.lessor.poll_effect() {
+            match effect {
+                Effect::Write(_) | Effect::RangeDelete(_) | Effect::Host(_) => {}
+                Effect::Expired(batch) => {
+                    for id in batch.leases {
+                        if self.lessor.apply(now, Command::Revoke { id }).is_ok()
+                            && BUG != UNSAVED_EXPIRY
+                        {
+                            self.save_soon(now);
+                        }
+                    }
+                }
+                Effect::Checkpoint(checkpoints) => {
+                    if BUG != UNSAVED_RENEW || checkpoints.iter().any(|it| it.remaining.is_some()) {
+                        self.save_soon(now);
+                    }
+                    self.lessor
+                        .apply(now, Command::Checkpoint { checkpoints })
+                        .expect("it cannot fail");
+                }
+                Effect::Renewed { ticket, result } => {
+                    let responder = self.renews.remove(&ticket).expect("a ticket returns once");
+                    self.held.push((responder, result.map(|ttl| Response::Renewed { ttl })));
+                }
+            }
+        }
+    }
+
+    fn save_soon(&mut self, now: Instant) {
+        self.save_at.get_or_insert(now.saturating_add(GROUP_COMMIT));
+    }
+
+    /// Saves the changes, if there are any, and then responds.
+    fn save(&mut self) -> Result<(), HostError> {
+        if let (Some(_), Some(store)) = (self.save_at.take(), &mut self.store) {
+            store.save(&encode(self.index, &self.lessor.snapshot()))?;
+        }
+        for (responder, result) in self.held.drain(..) {
+            let _ = responder.send(result.map_err(Into::into));
+        }
+        Ok(())
+    }
+}
+
+/// A line for the index, one for each lease, and one for each byte string.
+fn encode(index: LogIndex, snapshot: &Snapshot) -> String {
+    let lease = |it: &LeaseRecord| {
+        format!(
+            "lease {} {} {}\n",
+            it.id.get(),
+            it.ttl.as_millis(),
+            it.remaining.map_or(0, Ttl::as_millis)
+        )
+    };
+    let item = |(item, id): &(Item, LeaseId)| {
+        format!(
+            "item {} {}\n",
+            id.get(),
+            Vec::from_iter(item.key().iter().map(u8::to_string)).join(" ")
+        )
+    };
+    let lines = snapshot.leases.iter().map(lease).chain(snapshot.items.iter().map(item));
+    format!("{}\n{}", index.0, String::from_iter(lines))
+}
+
+fn decode(state: &str) -> Option<(LogIndex, Snapshot)> {
+    let mut lines = state.lines();
+    let index = LogIndex(lines.next()?.parse().ok()?);
+    let mut snapshot = Snapshot::default();
+    for line in lines {
+        let mut words = line.split(' ');
+        let kind = words.next()?;
+        let id = LeaseId::new(words.next()?.parse().ok()?)?;
+        if kind == "lease" {
+            let ttl = Ttl::from_millis(words.next()?.parse().ok()?);
+            let remaining =
+                Some(words.next()?.parse().ok()?).filter(|it| *it > 0).map(Ttl::from_millis);
+            snapshot.leases.push(LeaseRecord { id, ttl, remaining });
+        } else {
+            let key: Option<Vec<u8>> = words.map(|byte| byte.parse().ok()).collect();
+            snapshot.items.push((Item::new(key?), id));
+        }
+    }
+    Some((index, snapshot))
+}
