@@ -4,7 +4,7 @@
 pub(crate) enum Bug {
     /// The host writes nothing, but promises durability.
     NoStorage,
-    /// The host promises replication, but each member is a primary with leases of its own.
+    /// The host has a standby, but takes no lock, so both processes are primaries.
     TwoPrimaries,
     /// The host responds before the fsync.
     EarlyResponse,

@@ -5,7 +5,6 @@ use std::mem::take;
 
 use lessor::{Command, Config, Effect, Error, Instant, LeaseId, Lessor, LogIndex};
 use lessor::{Request, Response, Ticket, Ttl, Write};
-use lessor_sim::host::HostError;
 
 use crate::bug::Bug;
 use crate::call::{Call, has_empty_item, read};
@@ -32,7 +31,7 @@ impl Engine {
         config: Config,
         stored: &Stored,
         bug: Option<Bug>,
-    ) -> Result<Self, HostError> {
+    ) -> Result<Self, Box<dyn std::error::Error + Send + Sync>> {
         let mut lessor = Lessor::new(&config);
         let (index, digest) = stored.applied.unwrap_or((LogIndex(0), lessor.digest()));
         lessor.recover(now, &stored.snapshot())?;
@@ -59,8 +58,8 @@ impl Engine {
         Ok(engine)
     }
 
-    pub(crate) fn poll_timeout(&self) -> Instant {
-        self.lessor.poll_timeout().unwrap_or(Instant::MAX)
+    pub(crate) fn poll_timeout(&self) -> Option<Instant> {
+        self.lessor.poll_timeout()
     }
 
     pub(crate) fn handle_call(&mut self, now: Instant, call: Call) {

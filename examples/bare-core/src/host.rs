@@ -1,49 +1,50 @@
-//! The event loop: call the core, collect its effects, commit them, and only then respond.
+//! One turn of the event loop: call the core, collect its effects, commit them, and only then respond.
 
-use lessor::driver::Runtime;
-use lessor_sim::host::{Guarantees, Host, HostError, Seat};
+use std::error::Error;
+use std::io;
+use std::path::Path;
+
+use lessor::{Config, Instant};
 
 use crate::bug::Bug;
-use crate::call;
+use crate::call::Call;
 use crate::engine::Engine;
 use crate::journal::Journal;
 
-pub(crate) struct BareCore {
-    pub(crate) bug: Option<Bug>,
+pub(crate) struct Server {
+    engine: Engine,
+    journal: Journal,
 }
 
-impl Host for BareCore {
-    fn guarantees(&self) -> Guarantees {
-        let all = Guarantees::default();
-        if self.bug == Some(Bug::TwoPrimaries) { all } else { all.without_replication() }
+impl Server {
+    pub(crate) fn open(
+        now: Instant,
+        config: &Config,
+        directory: &Path,
+        bug: Option<Bug>,
+    ) -> Result<Self, Box<dyn Error + Send + Sync>> {
+        let (journal, stored) = Journal::open(directory, bug)?;
+        Ok(Self { engine: Engine::recover(now, config.clone(), &stored, bug)?, journal })
     }
 
-    async fn run(&self, seat: Seat) -> Result<(), HostError> {
-        let runtime = seat.runtime();
-        let (journal, stored) = Journal::open(&runtime, || seat.disk()).await?;
-        let mut engine = Engine::recover(runtime.now(), seat.config(), &stored, self.bug)?;
-        let mut inbox = call::serve(&seat);
-        loop {
-            // Take every call that waits, so that no timely renew stays behind an expiry.
-            let mut calls = Vec::new();
-            tokio::select! {
-                biased;
-                () = seat.stopped() => return Ok(()),
-                _ = inbox.recv_many(&mut calls, usize::MAX) => {}
-                () = runtime.sleep_until(engine.poll_timeout()) => {}
-            }
-            let now = runtime.now();
-            for call in calls {
-                engine.handle_call(now, call);
-            }
-            // In every turn, because a busy inbox always wins the `select!`.
-            engine.handle_timeout(now);
-            for rows in engine.take_transactions() {
-                let journal = journal.clone();
-                // After a failed commit the file's state is unknown, so the process must end.
-                runtime.run_blocking(move || journal.commit(&rows)).await?;
-            }
-            engine.respond();
+    /// When the loop must run a turn even without a call.
+    pub(crate) fn poll_timeout(&self) -> Option<Instant> {
+        self.engine.poll_timeout()
+    }
+
+    /// Takes every call that waits, so that no timely renew stays behind an expiry.
+    pub(crate) fn run_turn(&mut self, now: Instant, calls: Vec<Call>) -> io::Result<()> {
+        for call in calls {
+            self.engine.handle_call(now, call);
         }
+        // In every turn, because a busy inbox may never be empty.
+        self.engine.handle_timeout(now);
+        for rows in self.engine.take_transactions() {
+            tracing::debug!(rows = rows.len(), "committing");
+            // After a failed commit the file's state is unknown, so the process must end.
+            self.journal.commit(&rows)?;
+        }
+        self.engine.respond();
+        Ok(())
     }
 }

@@ -4,19 +4,17 @@
 //! A real host would also compact the file.
 
 use std::collections::BTreeMap;
-use std::io;
-use std::ops::Bound::Unbounded;
-use std::sync::Arc;
-use std::time::Duration;
+use std::error::Error;
+use std::fs::File;
+use std::io::{self, Read as _, Write as _};
+use std::path::Path;
 
-use lessor::driver::Runtime as _;
 use lessor::{Digest, Instant, Item, LeaseId, LeaseRecord, LogIndex, Snapshot, Ttl, Write};
-use lessor_sim::host::{HostError, Mount, SimRuntime, StorageBackend as _};
+
+use crate::bug::Bug;
 
 /// The locked file.
-pub(crate) struct Journal {
-    disk: Mount,
-}
+pub(crate) struct Journal(File);
 
 /// One change of the stored state.
 pub(crate) enum Row {
@@ -40,28 +38,18 @@ pub(crate) struct Stored {
 }
 
 impl Journal {
-    /// Opens the journal. It waits for the file lock, which the commit of an aborted engine may still hold.
-    pub(crate) async fn open(
-        runtime: &SimRuntime,
-        file: impl Fn() -> Mount,
-    ) -> Result<(Arc<Self>, Stored), HostError> {
-        loop {
-            let disk = file();
-            if let Some((journal, stored)) = runtime.run_blocking(|| Self::try_open(disk)).await? {
-                return Ok((Arc::new(journal), stored));
-            }
-            runtime.sleep_until(runtime.now().saturating_add(Duration::from_millis(100))).await;
+    /// Opens and locks the file, and replays its records.
+    pub(crate) fn open(
+        directory: &Path,
+        bug: Option<Bug>,
+    ) -> Result<(Self, Stored), Box<dyn Error + Send + Sync>> {
+        let mut file =
+            File::options().read(true).append(true).create(true).open(directory.join("journal"))?;
+        if bug != Some(Bug::TwoPrimaries) {
+            file.try_lock()?;
         }
-    }
-
-    /// Locks the file, and replays its records. Returns `None` if the file is already locked.
-    fn try_open(disk: Mount) -> Result<Option<(Self, Stored)>, HostError> {
-        if !disk.try_lock_range(Unbounded, Unbounded)? {
-            return Ok(None);
-        }
-        let journal = Self { disk };
-        let mut bytes = vec![0; usize::try_from(journal.disk.len()?)?];
-        journal.disk.read(0, &mut bytes)?;
+        let mut bytes = Vec::new();
+        file.read_to_end(&mut bytes)?;
         let mut rest = Reader(&bytes);
         let mut stored = Stored::default();
         while let Some((mut rows, next)) = rest.record() {
@@ -77,29 +65,19 @@ impl Journal {
         }
         if !rest.0.is_empty() {
             // A power cut tore this record, so it was never acknowledged.
-            journal.disk.set_len((bytes.len() - rest.0.len()) as u64)?;
+            file.set_len((bytes.len() - rest.0.len()) as u64)?;
         }
-        // A killed process may have left a record that is readable, but not yet durable.
-        journal.disk.sync_data()?;
-        Ok(Some((journal, stored)))
+        // A killed process may have left a file or a record that is readable, but not yet durable.
+        file.sync_data()?;
+        File::open(directory)?.sync_all()?;
+        Ok((Self(file), stored))
     }
 
     /// Stores the rows atomically and durably.
-    pub(crate) fn commit(&self, rows: &[Row]) -> io::Result<()> {
+    pub(crate) fn commit(&mut self, rows: &[Row]) -> io::Result<()> {
         let body: Vec<u8> = rows.iter().flat_map(Row::encode).collect();
-        let record = [numbers(&[body.len() as u64, checksum(&body)]), body].concat();
-        let end = self.disk.len()?;
-        self.disk.set_len(end + record.len() as u64)?;
-        self.disk.write(end, &record)?;
-        self.disk.sync_data()
-    }
-}
-
-/// Unlocks the file for the next process.
-impl Drop for Journal {
-    fn drop(&mut self) {
-        // A killed process holds no lock anyway.
-        let _ = self.disk.close();
+        self.0.write_all(&[numbers(&[body.len() as u64, checksum(&body)]), body].concat())?;
+        self.0.sync_data()
     }
 }
 
@@ -210,26 +188,27 @@ fn checksum(bytes: &[u8]) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use lessor_sim::env::disk::FaultyDisk;
+    use std::fs;
 
     use super::*;
 
     #[test]
     fn only_the_last_record_may_be_damaged() {
-        const RECORD: u64 = 40;
+        const RECORD: usize = 40;
         for at in 0..2 * RECORD {
-            let disk = FaultyDisk::default();
-            let (journal, _) = Journal::try_open(disk.mount()).unwrap().unwrap();
+            let directory = lessor_test::Directory::new().unwrap();
+            let path = directory.path().join("journal");
+            let (mut journal, _) = Journal::open(&directory.path(), None).unwrap();
             for index in [1, 2] {
                 journal.commit(&[Row::Applied(LogIndex(index), Digest::default())]).unwrap();
             }
-            let mut byte = [0];
-            journal.disk.read(at, &mut byte).unwrap();
-            journal.disk.write(at, &[byte[0] ^ 1]).unwrap();
             drop(journal);
-            let opens = Journal::try_open(disk.mount()).is_ok();
+            let mut bytes = fs::read(&path).unwrap();
+            bytes[at] ^= 1;
+            fs::write(&path, bytes).unwrap();
+            let opens = Journal::open(&directory.path(), None).is_ok();
             let expected = if at < RECORD { (false, 2 * RECORD) } else { (true, RECORD) };
-            assert_eq!((opens, disk.mount().len().unwrap()), expected, "byte {at}");
+            assert_eq!((opens, fs::read(&path).unwrap().len()), expected, "byte {at}");
         }
     }
 }

@@ -6,11 +6,13 @@ use std::process::ExitCode;
 
 use lessor_sim::host::Testbed;
 
+use self::adapter::for_each_bug;
 use self::bug::Bug;
 use self::busy::{Busy, Punctuality};
-use self::host::BareCore;
+use self::host::Server;
 use self::replicated::Replicated;
 
+mod adapter;
 mod bug;
 mod busy;
 mod call;
@@ -31,7 +33,7 @@ fn main() -> ExitCode {
         if std::env::var("REPLICATED").is_ok_and(|value| !matches!(&*value, "" | "0")) {
             return run(replicated(None), "REPLICATED=1");
         }
-        return lessor_sim::main(standalone(None));
+        return lessor_sim::main(standalone::<Server>());
     };
     let Some((_, testbed)) = with_bugs().find(|(known, _)| *known == name) else {
         let known = Vec::from_iter(with_bugs().map(|(name, _)| name)).join(", ");
@@ -42,17 +44,18 @@ fn main() -> ExitCode {
 }
 
 fn with_bugs() -> impl Iterator<Item = (&'static str, Testbed)> {
-    let standalone = Bug::STANDALONE.map(|(name, bug)| (name, standalone(Some(bug))));
-    standalone.into_iter().chain(Bug::REPLICATED.map(|(name, bug)| (name, replicated(Some(bug)))))
+    let standalone =
+        Bug::STANDALONE.map(|(name, _)| name).into_iter().zip(for_each_bug!(standalone));
+    standalone.chain(Bug::REPLICATED.map(|(name, bug)| (name, replicated(Some(bug)))))
 }
 
 fn replicated(bug: Option<Bug>) -> Testbed {
     Testbed::new().host("replicated", Replicated { bug })
 }
 
-fn standalone(bug: Option<Bug>) -> Testbed {
+fn standalone<H: lessor_test::Host + 'static>() -> Testbed {
     Testbed::new()
-        .host("bare-core", BareCore { bug })
+        .test_host::<H>("bare-core")
         .with_fault::<Busy>("busy")
         .with_checker(Punctuality::new)
 }
@@ -76,14 +79,15 @@ mod tests {
     #[test]
     fn correct_hosts_are_clean() {
         let on_raft = replicated(None).with_log("raft").unwrap();
-        for (testbed, seeds) in [(standalone(None), 100), (replicated(None), 100), (on_raft, 10)] {
+        for (testbed, seeds) in
+            [(standalone::<Server>(), 100), (replicated(None), 100), (on_raft, 10)]
+        {
             assert_eq!(first_failure(&testbed, seeds).map(|it| (it.seed, it.violations)), None);
         }
     }
 
-    fn run(testbed: &Testbed, host: &str, text: &str) -> Report {
-        let script = Script::from_toml("x", &format!("host = '{host}'\n{text}")).unwrap();
-        testbed.replay(&script)
+    fn run(testbed: &Testbed, text: &str) -> Report {
+        testbed.replay(&Script::from_toml("x", text).unwrap())
     }
 
     #[test]
@@ -91,13 +95,13 @@ mod tests {
         let file = include_str!("../../../scenarios/failover.toml");
         // A standalone host gets one member, whose power loss is an outage.
         let brief = file.replace("25s", "2s");
-        assert_eq!(run(&standalone(None), "bare-core", &brief).verdict(), Verdict::Clean);
+        assert_eq!(run(&standalone::<Server>(), &brief).verdict(), Verdict::Clean);
         // Only the audit lets a lease end.
         let file = &format!("{file}ending = {{}}");
         let guards = file.replace("client = \"etcd\", pings", "keep_alive");
         for text in [file, &guards] {
-            assert_eq!(run(&replicated(None), "replicated", text).verdict(), Verdict::Clean);
-            assert_ne!(run(&replicated(Some(Bug::KeysStay)), "replicated", text).violations, []);
+            assert_eq!(run(&replicated(None), text).verdict(), Verdict::Clean);
+            assert_ne!(run(&replicated(Some(Bug::KeysStay)), text).violations, []);
         }
     }
 
@@ -120,44 +124,30 @@ mod tests {
 
     #[test]
     fn file_says_what_this_host_lacks() {
-        let uncoordinated = standalone(Some(Bug::TwoPrimaries));
-        for (testbed, host, action, lack) in [
-            (&replicated(None), "replicated", "recipe = { op = 'lock' }", Some("need a `Handle`")),
-            (&replicated(None), "replicated", "recipe = { op = 'open' }", None),
-            (
-                &uncoordinated,
-                "bare-core",
-                "kill = { member = 'leader' }",
-                Some("roles need the tap"),
-            ),
-            (&uncoordinated, "bare-core", "kill = { member = 2 }", None),
+        let testbed = replicated(None);
+        for (action, lack) in [
+            ("recipe = { op = 'lock' }", Some("need a `Handle`")),
+            ("recipe = { op = 'open' }", None),
         ] {
             let text = format!(
                 "schema = 8\nmembers = 3\nduration = '3s'\nstep = [{{ at = '0s', {action} }}]"
             );
-            let report = run(testbed, host, &text);
+            let report = run(&testbed, &text);
             assert_eq!(report.verdict(), lack.map_or(Verdict::Clean, |_| Verdict::Vacuous));
             assert!(report.findings().all(|it| it.contains(lack.unwrap())), "{action}");
         }
     }
 
-    /// Each paragraph of the guide's excerpts is in the source, apart from the blocks that inject bugs.
+    /// Each paragraph of the guide's excerpts is in the source.
     #[test]
     fn guide_has_this_code() {
-        let source = include_str!("host.rs");
-        let mut lines = source.lines();
-        let mut correct = String::new();
-        while let Some(line) = lines.next() {
-            match line.split_once("if self.") {
-                Some((indent, rest)) if indent.trim().is_empty() && rest.contains("has(Bug::") => {
-                    lines.find(|line| line.strip_prefix(indent) == Some("}"));
-                }
-                _ => correct.extend(line.split_whitespace()),
-            }
-        }
+        let source = [include_str!("host.rs"), include_str!("adapter.rs")].concat();
+        let lines = source.lines().filter(|line| !line.contains("tracing::"));
+        let correct = String::from_iter(lines.flat_map(str::split_whitespace));
         let blocks = Vec::from_iter(GUIDE.split("```rust,ignore").skip(1));
         assert!(!blocks.is_empty());
-        for code in blocks.iter().flat_map(|it| it.split_once("```").unwrap().0.split("\n\n")) {
+        let paragraphs = blocks.iter().flat_map(|it| it.split_once("```").unwrap().0.split("\n\n"));
+        for code in paragraphs.filter(|it| !it.trim_start().starts_with("use ")) {
             assert!(correct.contains(&String::from_iter(code.split_whitespace())), "{code}");
         }
     }

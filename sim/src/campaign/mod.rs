@@ -15,6 +15,7 @@ mod fingerprint;
 pub(crate) mod guided;
 #[cfg(feature = "cli")]
 pub(crate) mod machine;
+pub(crate) mod moved_cuts;
 #[cfg(feature = "cli")]
 pub(crate) mod mutants;
 pub(crate) mod pool;

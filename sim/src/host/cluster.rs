@@ -23,7 +23,7 @@ use super::runtime::HerdClock;
 use super::seat::{Seat, Service, Services};
 use super::task::spawn;
 use super::testbed::{HostError, Parts};
-use super::{POLL_INTERVAL, RETRY_DELAY, Shared, lock, spin};
+use super::{POLL_INTERVAL, RETRY_DELAY, Shared, lock, panics, spin};
 use crate::judge::{Finding, Kind, PropertyDef};
 use crate::world::HostAction;
 
@@ -382,6 +382,7 @@ impl Cluster {
         let seat = Seat {
             shared: shared.clone(),
             member,
+            process,
             parts,
             ends,
             services,
@@ -391,6 +392,7 @@ impl Cluster {
         #[cfg(tokio_unstable)]
         let has_tokio = self.parts.has_tokio;
         let running = node.spawn(async move {
+            shared.remount_directories(member).await;
             let running = host.run(seat);
             #[cfg(tokio_unstable)]
             let running = match has_tokio {
@@ -405,7 +407,7 @@ impl Cluster {
                 let finding = Finding { member: Some(member), ..finding };
                 shared.update(|world| world.report_violation(finding));
             }
-            let outcome = outcome.map_err(|error| error.to_string());
+            let outcome = outcome.map_err(|error| panics::with_cause(&error.to_string()));
             if let (Some(remedy), Err(error)) = (remedy, &outcome) {
                 shared.update(|world| world.report_remedy(member, process, remedy, error));
             }

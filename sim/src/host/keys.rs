@@ -43,7 +43,7 @@ pub(super) struct KeyedStore {
 /// The part of a member's host that deletes keys.
 #[derive(Clone)]
 pub(super) struct KeyHost {
-    shared: Shared,
+    pub(super) shared: Shared,
     pub(super) member: MemberId,
     /// The keys that the transaction being committed attaches to a lease. They are kept even if their previous lease
     /// ends.

@@ -214,6 +214,12 @@ impl LogSeat {
         self.shared.world().file(self.member, name).mount()
     }
 
+    /// The member's [real directory](super::Seat::directory).
+    #[must_use]
+    pub fn directory(&self) -> std::path::PathBuf {
+        self.shared.directory(self.member, crate::world::Sharing::Own).path()
+    }
+
     /// The member's lease database, if the log is stored in it.
     pub(super) fn store(&self) -> Option<Arc<Database>> {
         lock(&self.shared.files).get(&self.member)?.upgrade()

@@ -42,7 +42,18 @@ pub(super) fn describe(payload: &(dyn Any + Send)) -> Panic {
     let text = payload.downcast_ref::<String>().map(String::as_str);
     let message = text.or(payload.downcast_ref::<&str>().copied()).unwrap_or(NO_MESSAGE);
     let seen = RECENT.with_borrow(|all| all.iter().find(|it| it.message == message).cloned());
-    seen.unwrap_or_else(|| without_location(message))
+    Panic { message: with_cause(message), ..seen.unwrap_or_else(|| without_location(message)) }
+}
+
+/// Adds the cause and the remedy to the message of a panic or an error, if it follows the refusal of a thread.
+pub(super) fn with_cause(message: &str) -> String {
+    if !super::app::take_refused_thread() {
+        return message.to_owned();
+    }
+    format!(
+        "{message}. The simulator has refused a thread, whose timing no seed could repeat; do its work in the host's \
+         loop or in `Runtime::run_blocking`, or use `Testbed::on_tokio` and tokio's tasks"
+    )
 }
 
 /// Ends the run at a task's panic. If it reached madsim, that would print a line, in each run of `shrink` and `why` too.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::future::Future;
+use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 
@@ -19,6 +20,7 @@ use super::testbed::{HostError, Parts};
 use super::{RETRY_DELAY, Shared, lock};
 use crate::env::disk::Mount;
 use crate::judge::Kind;
+use crate::world::Sharing;
 
 /// A simulated machine, on which a [`Host`](super::Host) runs one member.
 ///
@@ -28,6 +30,8 @@ use crate::judge::Kind;
 pub struct Seat {
     pub(super) shared: Shared,
     pub(super) member: MemberId,
+    /// The number of the process that this seat is for.
+    pub(super) process: u64,
     pub(super) parts: Parts,
     /// The receivers for the modelled log's events, and for a custom log's messages.
     pub(super) ends: Option<Ends>,
@@ -144,8 +148,35 @@ impl Seat {
         }
     }
 
-    /// The raw disk, for a host that stores its leases without a [`Backend`](lessor::backend::Backend). Use it
-    /// inside [`run_blocking`](lessor::driver::Runtime::run_blocking), where I/O takes time and power cuts are aimed.
+    /// A real directory for the member's files, with `std::fs` or any library. It loses power as a
+    /// [`lessor_test::Directory`] does, and its appends and fsyncs can fail.
+    #[must_use]
+    pub fn directory(&self) -> PathBuf {
+        self.shared.directory(self.member, Sharing::Own).path()
+    }
+
+    /// As [`directory`](Self::directory), but all members get the same. Those that use it lose power together.
+    #[must_use]
+    pub fn shared_directory(&self) -> PathBuf {
+        self.shared.directory(self.member, Sharing::Shared).path()
+    }
+
+    /// Says whether this member is the primary, for a host without the tap or the log. Clients then go there first, a
+    /// scenario can name it by its role, and the trace shows that role. A process starts as a follower.
+    pub fn report_role(&self, is_primary: bool) {
+        self.shared.update(|world| world.report_role(self.member, self.process, is_primary));
+    }
+
+    /// Fails the run with the property H7 if a check of the host's own state has failed.
+    pub fn check_invariant(&self, result: Result<(), impl std::fmt::Display>) {
+        if let Err(why) = result.map_err(|why| why.to_string()) {
+            self.shared
+                .update(|world| world.invariant_is_violated(self.member, self.process, &why));
+        }
+    }
+
+    /// The raw disk, for a host that stores its leases without a [`Backend`](lessor::backend::Backend). Its I/O takes
+    /// time only inside [`run_blocking`](lessor::driver::Runtime::run_blocking).
     #[must_use]
     pub fn disk(&self) -> Mount {
         self.shared.world().disk(self.member).mount()

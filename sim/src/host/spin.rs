@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use lessor::MemberId;
 
+use super::own_files::with_commits;
 use super::{Shared, panics};
 
 /// A task spins if it is polled this often without progress. A chunked apply or an index build yields once for each
@@ -22,7 +23,7 @@ pub(super) async fn detect<T>(
     member: MemberId,
     task: impl Future<Output = T>,
 ) -> T {
-    let mut task = pin!(task);
+    let mut task = pin!(with_commits(shared.clone(), member, task));
     let mut polls = 0_u32;
     let mut last = None;
     let mut is_parked = false;

@@ -12,7 +12,10 @@ pub(crate) struct Parts {
     pub(crate) store: StorePart,
     /// Whether a store's commits become durable only with the log's next fsync.
     pub(crate) is_synced_by_log: bool,
+    pub(crate) is_store_in_directory: bool,
     pub(crate) is_host_custom: bool,
+    /// Whether the host says which member is the primary.
+    pub(crate) reports_roles: bool,
     /// Whether the tap has reported an input.
     pub(crate) is_tapped: bool,
     /// Whether every member serves through a driver's handle.
@@ -46,7 +49,9 @@ impl Parts {
         is_log_local: false,
         store: StorePart::Testbed,
         is_synced_by_log: false,
+        is_store_in_directory: false,
         is_host_custom: false,
+        reports_roles: false,
         is_tapped: false,
         has_handle: true,
         promises_durability: true,
@@ -91,6 +96,11 @@ impl Parts {
         self.store == StorePart::Testbed
     }
 
+    /// Whether the store is on the member's disk, and the testbed's log can refill it.
+    pub(crate) fn can_refill_disk(self) -> bool {
+        self.uses_log() && self.uses_store() && !self.is_store_in_directory
+    }
+
     /// Whether the host has used the tap, or is known to.
     pub(crate) fn uses_tap(self) -> bool {
         self.is_tapped || !self.is_host_custom
@@ -122,7 +132,7 @@ impl Parts {
             Sight::Log => self.is_log_running() && !self.is_log_opaque,
             Sight::Stores => self.shows(Sight::Log) && (self.uses_store() || self.is_tapped),
             Sight::Members => self.shows_state(),
-            Sight::All => self.shows_state() && self.uses_log() && self.uses_store(),
+            Sight::All => self.shows_state() && self.can_refill_disk(),
         }
     }
 

@@ -10,6 +10,7 @@ pub(crate) mod idle_faults;
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub mod lanes;
+pub(crate) mod own_use;
 #[doc(hidden)]
 pub mod picture;
 pub(crate) mod reach;

@@ -18,6 +18,7 @@ use super::file::{self, Ask, File};
 use super::omitted::Omitted;
 use super::operation::Operation;
 use super::ranges::{self, Ranges};
+use super::script::Stated;
 use super::settings::Delays;
 use super::span::Span;
 use super::variables::is_member;
@@ -115,6 +116,12 @@ pub(super) fn parse_with(
     let mut configs = file.member.iter().map(|it| &it.config).chain([&file.config]);
     configs.try_for_each(check_intervals).map_err(diagnostic)?;
     let defaults = environment.config.clone().unwrap_or_else(|| upkeep.default_config());
+    let stated = Some(Stated {
+        host: file.host.is_some(),
+        store: file.store.is_some(),
+        forwards: file.forwards.is_some(),
+    });
+    let host = file.host.or(environment.host.clone()).unwrap_or(PartName::DRIVER);
     let mut scenario = Script {
         name: path.file_stem().unwrap_or_default().to_string_lossy().into_owned(),
         story: story(text),
@@ -123,13 +130,14 @@ pub(super) fn parse_with(
         twins: file.twins,
         commits_twice: file.commits_twice,
         // A custom host may be unable to forward.
-        forwards: file.forwards.unwrap_or(file.host == PartName::DRIVER),
+        forwards: file.forwards.unwrap_or(host == PartName::DRIVER),
         retries: file.retries.unwrap_or(true),
         members: checker.members,
         duration: checker.duration,
         times_from: file.times_from,
-        store: file.store,
-        host: file.host,
+        store: file.store.or(environment.store.clone()).unwrap_or(PartName::REDB),
+        host,
+        stated,
         deployment: Settings::new(file.deployment),
         config: checker.configs(defaults, &file.config, &file.member).map_err(diagnostic)?,
         log: delays(&log),
@@ -477,8 +485,7 @@ pub const DELAYS: Delays = Delays {
     apply: Duration::from_millis(1),
     confirm: Duration::from_millis(1),
 };
-/// The maximum cluster size.
-pub(crate) const MOST_MEMBERS: u8 = 7;
+pub(crate) use lessor_test::MOST_MEMBERS;
 /// The maximum duration. A fault of this length lasts for good.
 pub(crate) const LONGEST: Duration = Duration::from_secs(30 * 86_400);
 const MAX_LEASES: u32 = 1_000_000;

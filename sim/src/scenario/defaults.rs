@@ -11,6 +11,7 @@ use super::capability::check_raft_election_timeout;
 use super::omitted::{CheckTime, Omitted};
 use super::ranges::Range;
 use super::recipe::DEFAULT_TTL;
+use super::script::Stated;
 use super::span::between;
 use super::{
     Condition, Instruction, LONGEST, PartName, ScenarioError, Script, ScriptStep, Span, Start,
@@ -21,6 +22,9 @@ use super::{
 #[derive(Clone, Debug)]
 pub(crate) struct Environment {
     pub(crate) members: u8,
+    /// The user's host and store.
+    pub(crate) host: Option<PartName>,
+    pub(crate) store: Option<PartName>,
     /// The log in place of Raft.
     pub(crate) log: Option<PartName>,
     /// The settings that the file's `[config]` changes, in place of those of `lessor-server`.
@@ -36,6 +40,8 @@ impl Default for Environment {
     fn default() -> Self {
         Self {
             members: 3,
+            host: None,
+            store: None,
             log: None,
             config: None,
             min_duration: Duration::ZERO,
@@ -54,6 +60,36 @@ impl Script {
     /// Whether the file leaves out a key whose default may depend on the environment.
     pub(crate) fn has_defaults(&self) -> bool {
         self.ranges.as_ref().is_some_and(|it| it.omitted.any)
+    }
+
+    /// The file on the environment's host and store, unless it names others.
+    pub(crate) fn with_default_parts(
+        &self,
+        environment: &Environment,
+    ) -> Result<Self, ScenarioError> {
+        let Some(stated) = self.stated else { return Ok(self.clone()) };
+        let host =
+            environment.host.clone().filter(|_| !stated.host && self.host == PartName::DRIVER);
+        let store =
+            environment.store.clone().filter(|_| !stated.store && self.store == PartName::REDB);
+        if let Some(ranges) = self.ranges.as_ref().filter(|_| host.is_some() || store.is_some()) {
+            self.check_unchanged()?;
+            let Environment { host, store, .. } = environment.clone();
+            let environment = Environment { host, store, ..ranges.environment.clone() };
+            let parsed = check::parse(Path::new(&self.name), &ranges.text, &environment)?;
+            return Ok(Self { name: self.name.clone(), seed: self.seed, ..parsed });
+        }
+        Ok(Self {
+            forwards: self.forwards && (stated.forwards || host.is_none()),
+            host: host.unwrap_or(self.host.clone()),
+            store: store.unwrap_or(self.store.clone()),
+            ..self.clone()
+        })
+    }
+
+    /// Makes the scenario's file name its host and store, even if they are the built-in ones.
+    pub(crate) fn state_parts(&mut self) {
+        self.stated = Some(Stated { host: true, store: true, forwards: true });
     }
 
     /// The file with the defaults for this environment. Call it before moving the file to another log.

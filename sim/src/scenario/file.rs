@@ -51,10 +51,8 @@ pub(super) struct File {
     pub(super) duration: Spanned<Span>,
     #[serde(rename = "times_from")]
     pub(super) times_from: super::Origin,
-    #[serde(default = "redb")]
-    pub(super) store: PartName,
-    #[serde(default = "driver")]
-    pub(super) host: PartName,
+    pub(super) store: Option<PartName>,
+    pub(super) host: Option<PartName>,
     #[serde(default)]
     pub(super) deployment: super::deployment::Keys,
     #[serde(default)]
@@ -77,14 +75,6 @@ pub(super) struct File {
     pub(super) herd: Vec<Spanned<Herd>>,
     #[serde(default)]
     pub(super) expect: Vec<Spanned<Expect>>,
-}
-
-fn redb() -> PartName {
-    PartName::REDB
-}
-
-fn driver() -> PartName {
-    PartName::DRIVER
 }
 
 #[derive(Default, Deserialize)]

@@ -38,6 +38,10 @@ impl PartName {
         [Self::RAFT, Self::LOCAL].contains(self)
     }
 
+    pub(crate) fn is_built_in_store(&self) -> bool {
+        [Self::REDB, Self::REDB_KEYS, Self::JOURNAL, Self::APPLICATION].contains(self)
+    }
+
     /// Returns `None` if the name is invalid.
     #[must_use]
     pub fn new(name: &str) -> Option<Self> {

@@ -12,6 +12,7 @@ use super::variables::Variables;
 use crate::model::text;
 
 use super::check::{DELAYS, default_offset};
+use super::script::Stated;
 use super::span::{Span, SpanOrOff};
 use super::{
     AnswerKind, Clocks, Condition, Disks, Ending, Herd, Instruction, LockHolders, MemberClock,
@@ -37,6 +38,9 @@ pub(super) fn to_toml(scenario: &Script) -> String {
         Origin::Start => "start",
         Origin::FirstPrimary => "first-primary",
     };
+    let stated = |has_key: fn(Stated) -> bool, name: &PartName| {
+        scenario.stated.is_some_and(has_key).then(|| quoted(name.as_str()))
+    };
     let head = Fields::default()
         .field("schema", SCHEMA)
         .field_unless("seed", scenario.seed, &0)
@@ -48,8 +52,14 @@ pub(super) fn to_toml(scenario: &Script) -> String {
         .field("members", scenario.members)
         .span("duration", scenario.duration)
         .field("times_from", quoted(times_from))
-        .maybe("store", part(&scenario.store, &PartName::REDB))
-        .maybe("host", part(&scenario.host, &PartName::DRIVER));
+        .maybe(
+            "store",
+            part(&scenario.store, &PartName::REDB).or(stated(|it| it.store, &scenario.store)),
+        )
+        .maybe(
+            "host",
+            part(&scenario.host, &PartName::DRIVER).or(stated(|it| it.host, &scenario.host)),
+        );
     text.push_str(&head.lines());
     let deployment =
         toml::Table::try_from(scenario.deployment.keys(scenario)).expect("it is a struct");

@@ -17,6 +17,8 @@ pub(super) struct Invocation {
     /// The scenario files to replay before the seeds.
     pub(super) files: Vec<PathBuf>,
     pub(super) seeds: Range<u64>,
+    /// After this much real time no further seed starts.
+    pub(super) time: Option<Duration>,
     /// Whether the environment selects a single seed, as a printed replay command does. That seed need not reach what
     /// the test requires of only some seeds.
     pub(super) replays_seed: bool,
@@ -36,6 +38,7 @@ pub(super) struct Invocation {
 impl Invocation {
     pub(super) fn read(
         seeds: Range<u64>,
+        time: Option<Duration>,
         mut threads: Option<u16>,
         regressions: Option<PathBuf>,
         shrink_time: Duration,
@@ -50,7 +53,8 @@ impl Invocation {
             .join(regressions.unwrap_or_else(|| Path::new("sim-regressions").join(&name)));
         let chosen = harness::chosen_seeds()?;
         let replays_seed = chosen.as_ref().is_some_and(|it| it.end.saturating_sub(it.start) == 1);
-        let mut seeds = chosen.unwrap_or(seeds);
+        let time = time.filter(|_| chosen.is_none());
+        let mut seeds = chosen.unwrap_or(seeds.start..time.map_or(seeds.end, |_| u64::MAX));
         if let Ok(text) = env::var(THREADS) {
             let invalid = |_| format!("{THREADS} is {text:?}; use a number from 1 to 65535");
             threads = Some(text.parse::<NonZeroU16>().map_err(invalid)?.get());
@@ -92,6 +96,7 @@ impl Invocation {
         Ok(Self {
             files,
             seeds,
+            time,
             replays_seed,
             replays_file,
             threads,

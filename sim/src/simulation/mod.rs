@@ -9,6 +9,7 @@ use std::time::Duration;
 use lessor::backend::{Backend, RedbBackend};
 use lessor::{Config, MemberId};
 
+pub use self::campaign::Campaign;
 pub use self::failure::Failure;
 use self::invocation::Invocation;
 use self::isolation::Isolation;
@@ -25,6 +26,7 @@ use crate::host::app::{
 use crate::scenario::{PartName, Script};
 
 mod baseline;
+mod campaign;
 mod debug;
 mod failure;
 mod invocation;
@@ -50,6 +52,7 @@ pub struct Simulation<S> {
     duration: Option<Duration>,
     overtime: Duration,
     seeds: Range<u64>,
+    time: Option<Duration>,
     threads: Option<u16>,
     regressions: Option<PathBuf>,
     is_on_raft: bool,
@@ -63,6 +66,8 @@ pub struct Simulation<S> {
     log_filter: Option<String>,
     mode: Mode,
     script: Option<Script>,
+    /// The testbed of a [`Campaign`], which has no application.
+    testbed: Option<Testbed>,
 }
 
 impl<S: Debug + Send + 'static> Simulation<S> {
@@ -75,6 +80,7 @@ impl<S: Debug + Send + 'static> Simulation<S> {
             duration: None,
             overtime: Duration::ZERO,
             seeds: 0..100,
+            time: None,
             threads: None,
             regressions: None,
             is_on_raft: false,
@@ -87,6 +93,7 @@ impl<S: Debug + Send + 'static> Simulation<S> {
             log_filter: None,
             mode: Mode::Application,
             script: None,
+            testbed: None,
         }
     }
 
@@ -129,7 +136,13 @@ impl<S: Debug + Send + 'static> Simulation<S> {
     /// The seeds to run. The default is `0..100`, and the environment variable `LESSOR_SIM_SEEDS` overrides this
     /// setting.
     pub fn seeds(self, seeds: Range<u64>) -> Self {
-        Self { seeds, ..self }
+        Self { seeds, time: None, ..self }
+    }
+
+    /// Runs seeds for this long in real time, in place of a number of them, and at least one. They begin where
+    /// [`seeds`](Self::seeds) do. `LESSOR_SIM_SEEDS` overrides this setting.
+    pub fn time(self, time: Duration) -> Self {
+        Self { time: Some(time), ..self }
     }
 
     /// How many seeds run at once, at least 1; by default one per core. The environment variable `LESSOR_SIM_THREADS`
@@ -437,14 +450,21 @@ impl<S: Debug + Send + 'static> Simulation<S> {
             }));
         let flags =
             is_exercised.iter().chain(situations.iter().map(|(_, flag)| flag)).cloned().collect();
-        let executor =
-            Executor { testbed: Testbed::new().with_application(application.clone()), flags };
+        let tallies = self.testbed.is_some();
+        let testbed =
+            self.testbed.unwrap_or_else(|| Testbed::new().with_application(application.clone()));
+        let executor = Executor { testbed, tallies, flags };
         if isolation.serve(&executor) {
             return Ok(());
         }
-        let invocation =
-            Invocation::read(self.seeds, self.threads, self.regressions, self.shrink_time)
-                .map_err(Failure::other)?;
+        let invocation = Invocation::read(
+            self.seeds,
+            self.time,
+            self.threads,
+            self.regressions,
+            self.shrink_time,
+        )
+        .map_err(Failure::other)?;
         #[cfg(tokio_unstable)]
         self_test::check_tokio().map_err(Failure::other)?;
         let deployed = Deployed {
@@ -507,7 +527,7 @@ impl<S: Debug + Send + 'static> Simulation<S> {
         if !(3..=86_400).contains(&duration.as_secs()) {
             return Err(format!("a simulation lasts {duration:?}; use 3 s to a day"));
         }
-        if clients.is_empty() {
+        if clients.is_empty() && self.testbed.is_none() {
             return Err("the simulation has no client; add one with `client`".to_owned());
         }
         if self.overtime.as_secs() > 86_400 {

@@ -86,7 +86,7 @@ impl Runner {
         Ok(None)
     }
 
-    /// Shrinks only the faults and the knobs. The cluster stays as the test defines it, and so does the fault-free end
+    /// For an application, shrinks only the faults and the knobs. The cluster stays as the test defines it, and so does the fault-free end
     /// of the run, without which a `finally` condition would fail even after the fix. Also returns whether shrinking
     /// finished in time.
     pub(super) fn shrink(
@@ -102,7 +102,9 @@ impl Runner {
             let mut rest =
                 Script { steps: original.steps.clone(), seed: original.seed, ..candidate.clone() };
             rest.deployment.knobs.clone_from(&original.deployment.knobs);
-            rest == *original
+            let has_same_parts =
+                (&candidate.host, &candidate.store) == (&original.host, &original.store);
+            (rest == *original || matches!(self.mode, Mode::Testbed) && has_same_parts)
                 && start(candidate) == start(original)
                 && (candidate.seed == original.seed || candidate.seed <= OTHER_SEEDS)
                 && self.executor.testbed.validate(candidate).is_ok()

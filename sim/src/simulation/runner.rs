@@ -12,6 +12,8 @@ use super::isolation::Isolation;
 use super::job::{Checks, Executor, Job, Outcome};
 use super::liveness::Denial;
 use super::script::{Invariant, Question};
+use crate::campaign::moved_cuts::failing_variant;
+use crate::campaign::seeds::Tally;
 use crate::generate::{Deployed, Plan, Survey};
 use crate::model::harness::Record;
 use crate::scenario::{Script, ScriptStep};
@@ -60,6 +62,8 @@ pub(super) enum Mode {
     Members,
     /// The programs on the hosts that a client operates.
     Operator(Plan),
+    /// The parts of the user's testbed, under the scenarios that it generates.
+    Testbed,
 }
 
 /// Results accumulated over all runs. They do not depend on the order in which runs finish.
@@ -77,6 +81,7 @@ pub(super) struct Totals {
     pub(super) connected: BTreeSet<String>,
     /// Whether a warning about a client was printed.
     pub(super) has_warned: bool,
+    pub(super) tally: Tally,
 }
 
 impl Totals {
@@ -119,7 +124,7 @@ impl Runner {
             failed_baseline = self.judge_baseline(&mut failures)?.filter(|_| script.is_none());
         }
         if failures.is_empty() || self.keeps_going {
-            self.search(&mut failures)?;
+            self.invocation.seeds.end = self.search(&mut failures)?;
         }
         // A caller that asks for a failing seed must get that seed's report, so the seeds go first.
         if let Some(scenario) = failed_baseline {
@@ -164,6 +169,7 @@ impl Runner {
                 continue;
             }
             self.totals().replayed_files += 1;
+            let scenario = failing_variant(&self.executor.testbed, &scenario).unwrap_or(scenario);
             let outcome = self.check(&scenario, true)?;
             failures.extend(self.report_file(&scenario, &outcome, file)?);
             if !failures.is_empty() && !self.keeps_going {
@@ -189,6 +195,10 @@ impl Runner {
     /// Fails a test that has passed vacuously.
     fn check_vacuity(&self) -> Result<(), Failure> {
         let seeds = &self.invocation.seeds;
+        let gaps = self.totals().tally.vacuous();
+        if !gaps.is_empty() {
+            return Err(Failure::other(format!("vacuous: {}", gaps.join("\nvacuous: "))));
+        }
         if self.is_exercised.as_ref().is_some_and(|flag| !flag.load(Ordering::Relaxed)) {
             let why = "no client ever reached `state` or `call`, so the invariants prove nothing";
             let first = self.scenario(seeds.start);
@@ -273,6 +283,7 @@ impl Runner {
             }
             Mode::Members => self.deployed.swarm(seed, &self.knobs),
             Mode::Operator(plan) => self.deployed.episodes(seed, &self.knobs, plan),
+            Mode::Testbed => self.executor.testbed.scenario(seed),
         };
         scenario.duration += self.overtime;
         scenario

@@ -138,6 +138,8 @@ impl Runner {
         let config = of_test.config.all.clone().with_hash_key(None);
         let longest = self.ttls().filter(|ttl| *ttl <= LONGEST_ASSUMED_TTL).max();
         Environment {
+            host: None,
+            store: None,
             members: of_test.members,
             log: None,
             config: Some(config).filter(|it| *it != lessor::Config::default()),
@@ -193,7 +195,16 @@ impl Runner {
 
     pub(super) fn load(&self, file: &Path) -> Result<Script, String> {
         let scenario = Script::from_file(file).map_err(|error| error.to_string())?;
-        self.fit(scenario.drawn()).map_err(|why| format!("{}: {why}", file.display()))
+        let fitted = match self.mode {
+            Mode::Testbed => self.fit_to_testbed(&scenario).map_err(|why| why.to_string()),
+            Mode::Application | Mode::Members | Mode::Operator(_) => self.fit(scenario.drawn()),
+        };
+        fitted.map_err(|why| format!("{}: {why}", file.display()))
+    }
+
+    fn fit_to_testbed(&self, file: &Script) -> Result<Script, crate::host::HostError> {
+        let scenario = self.executor.testbed.with_defaults(file)?.drawn();
+        self.executor.testbed.validate(&scenario).map(|()| scenario)
     }
 
     /// Fits a scenario to the application, or says why it cannot run there.

@@ -32,13 +32,20 @@ struct Search {
 }
 
 impl Runner {
-    /// Adds the first failure of the seeds or, if the test keeps going, the first of each new kind.
-    pub(super) fn search(&self, failures: &mut Vec<(String, Failure)>) -> Result<(), Failure> {
+    /// Adds the first failure of the seeds or, if the test keeps going, the first of each new kind. Returns the
+    /// first seed that has not run.
+    #[expect(clippy::disallowed_methods, reason = "the time limits only how many seeds run")]
+    pub(super) fn search(&self, failures: &mut Vec<(String, Failure)>) -> Result<u64, Failure> {
+        let start = std::time::Instant::now();
         let seeds = &self.invocation.seeds;
         let search = Mutex::new(Search { next: seeds.start, end: seeds.end, ..Search::default() });
         let search = || search.lock().expect("no holder panics");
         pool::each(self.invocation.threads, |number| {
             let seed = seeds.start.saturating_add(number);
+            if number > 0 && self.invocation.time.is_some_and(|time| start.elapsed() >= time) {
+                let mut search = search();
+                search.end = search.end.min(seed);
+            }
             if seed >= search().end {
                 return false;
             }
@@ -46,7 +53,7 @@ impl Runner {
             self.take_result(&mut search(), seed, result);
             true
         });
-        let Search { failed, mut denied, .. } = std::mem::take(&mut *search());
+        let Search { next, failed, mut denied, .. } = std::mem::take(&mut *search());
         for outcome in failed {
             let outcome = outcome?;
             if self.is_worth_reporting(failures, &outcome.fingerprint) {
@@ -63,7 +70,7 @@ impl Runner {
                 failures.push((warning.kind.clone(), self.report_warning(seed, &warning)?));
             }
         }
-        Ok(())
+        Ok(next)
     }
 
     pub(super) fn is_worth_reporting(&self, failures: &[(String, Failure)], kind: &str) -> bool {
@@ -72,7 +79,10 @@ impl Runner {
 
     fn run_seed(&self, seed: u64, verifies: bool) -> SeedResult {
         let scenario = self.scenario(seed);
-        let outcome = self.check(&scenario, verifies)?;
+        let mut outcome = self.check(&scenario, verifies)?;
+        if let Some(tally) = outcome.tally.take() {
+            self.totals().tally.absorb(tally);
+        }
         if let Some(question) = &self.question {
             question.count(&outcome);
         }

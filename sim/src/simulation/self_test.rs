@@ -54,6 +54,7 @@ fn check(expected: Duration) -> Result<(), String> {
         explain: None,
     }));
     let executor = Executor {
+        tallies: false,
         testbed: Testbed::new().with_application(Arc::new(application)),
         flags: Vec::new(),
     };

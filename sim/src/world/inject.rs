@@ -72,7 +72,7 @@ impl World {
             | Fault::ReplaceDisk { .. }
             | Fault::PutBack { .. }
             | Fault::Restore { .. }
-                if !parts.uses_log() || !parts.uses_store() =>
+                if !parts.can_refill_disk() =>
             {
                 false
             }

@@ -8,7 +8,7 @@ use lessor_raft::Remedy;
 use super::parts::agenda::Due;
 use super::parts::process::{ProcessState, Start};
 use super::{HostAction, World};
-use crate::env::disk::DiskFailures;
+use crate::env::disk::{DiskFailures, PowerCut};
 use crate::judge::health::Part;
 use crate::judge::{Kind, OverBy};
 use crate::model::clock::Clock;
@@ -60,6 +60,7 @@ impl World {
         self.machines.storage(member).power_on();
         self.boot(member);
         self.update_health();
+        self.restart_partners(member);
     }
 
     /// Restarts a member, unless another process has followed the one of this number.
@@ -151,7 +152,7 @@ impl World {
             }
             Ok(()) => self.emit(Some(member), Kind::Stopped),
             Err(_) if is_error_expected => {}
-            Err(error) => self.failed(member, &error),
+            Err(error) => self.failed(member, &self.without_paths(&error)),
         }
         self.machines.storage(member).detach_process();
         self.process_exited(member);
@@ -211,6 +212,11 @@ impl World {
 
     /// Handles a power cut of a member's machine.
     pub(crate) fn power_lost(&mut self, member: MemberId) {
+        self.end_by_power_cut(member);
+        self.cut_power_of_partners(member);
+    }
+
+    fn end_by_power_cut(&mut self, member: MemberId) {
         if self.is_dead(member) {
             // The power cut also ends a commit that an aborted engine left in flight.
             return self.machines.cancel_work(member);
@@ -221,6 +227,13 @@ impl World {
         let waited = storage.complete_crash();
         let cut = storage.disk().last_cut();
         self.machines.cancel_work(member);
+        let losses = self.take_own_losses(member);
+        let lost = losses.len() as u64;
+        // The first disk may have lost nothing, although other files have.
+        let of_files =
+            PowerCut { unsynced: lost, dropped: lost, lossy: true, ..PowerCut::default() };
+        let cut = cut.map(|cut| if cut.lossy || lost == 0 { cut } else { of_files });
+        self.observers.recorder_mut().losses = losses;
         self.emit(Some(member), Kind::PowerLost { waited, cut });
         self.agenda.push_action(HostAction::Kill(member));
         self.process_exited(member);

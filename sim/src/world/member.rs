@@ -135,6 +135,7 @@ impl World {
         if self.observers.has_panic() {
             return;
         }
+        let panic = Panic { message: self.without_paths(&panic.message), ..panic };
         if !panic.is_of_testbed() {
             self.emit(None, Kind::Panicked(&panic.to_string()));
         }

@@ -9,6 +9,8 @@ use lessor::{Config, Instant, MemberId};
 
 use self::audit::resources::Levels;
 use self::clients::Clients;
+use self::own_parts::OwnParts;
+pub(crate) use self::own_parts::Sharing;
 use self::parts::agenda::{Agenda, ClientDue, Due};
 use self::parts::calls::{Caller, Calls};
 use self::parts::deployment::Deployment;
@@ -44,6 +46,7 @@ mod lifecycle;
 mod member;
 mod messages;
 mod operations;
+mod own_parts;
 mod parts;
 mod recorded;
 mod reopen;
@@ -93,6 +96,7 @@ pub(crate) struct World {
     herds: Herds,
     pub(crate) clients: Clients,
     calls: Calls,
+    own: OwnParts,
 
     health: HealthMonitor,
     levels: Levels,
@@ -120,6 +124,7 @@ impl World {
             herds: Herds::new(scenario.seed),
             clients: Clients::default(),
             calls: Calls::default(),
+            own: OwnParts::new(),
             health: HealthMonitor::new(scenario),
             levels: Levels::default(),
             observers: Observers::new(scenario),
@@ -232,16 +237,6 @@ impl World {
     /// Builds the registered checkers. Call it before the first event.
     pub(crate) fn set_checkers(&mut self, registry: &Registry) {
         self.observers.oracle_mut().set_checkers(registry, &self.scenario);
-    }
-
-    /// Declares that the host does not promise durability.
-    pub(crate) fn set_volatile(&mut self) {
-        self.observers.oracle_mut().host_is_volatile();
-    }
-
-    /// Declares that the host does not promise replication.
-    pub(crate) fn set_standalone(&mut self) {
-        self.parts_mut().promises_replication = false;
     }
 
     /// Enables the event log.
@@ -481,7 +476,8 @@ impl World {
     }
 
     fn role(&self, member: MemberId) -> Role {
-        if self.observers.oracle().is_primary(member) {
+        if self.observers.oracle().is_primary(member) || self.machines.process(member).is_primary()
+        {
             Role::Primary
         } else if self.log.leader() == Some(member) {
             Role::Leader

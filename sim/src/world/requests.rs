@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use lessor::driver::CallError;
 use lessor::{Instant, LeaseOrder, MemberId, Request, RequestError, Response};
+use lessor_test::RequestKind;
 
 use super::parts::agenda::Due;
 use super::parts::calls::{Call, Caller, Origin, Route};
@@ -25,6 +26,9 @@ impl World {
         request: Request,
         again: bool,
     ) {
+        if !self.serves(&request) && self.skip_request(caller, &request) {
+            return;
+        }
         let any_member = matches!(caller, Caller::Step(_)) && !is_local(&request);
         let in_turn = if any_member {
             self.round_robin(self.calls.last_id(), &|it| self.machines.is_up(it))
@@ -68,6 +72,34 @@ impl World {
             let no_leader = CallError::Request(RequestError::NotPrimary { leader: None });
             self.handle_response(call, target.is_none().then_some(Err(no_leader)));
         }
+    }
+
+    /// Lets a caller go on without a request that the host has declared that it lacks. Returns whether it can.
+    fn skip_request(&mut self, caller: Caller, request: &Request) -> bool {
+        let done = Ok(Response::Done);
+        match caller {
+            Caller::Step(step) => {
+                let why =
+                    format!("the host does not serve the request {:?}", RequestKind::of(request));
+                self.steps.take_answer(step);
+                self.steps.set_end(step, self.now());
+                self.faults.outcomes.require_because(step, &self.steps.no_effect(step), &why);
+                self.follow_story();
+            }
+            Caller::Herd(number) if matches!(request, Request::Attach { .. }) => {
+                let now = self.now();
+                let member = self.leader_or_any().unwrap_or(MemberId(1));
+                let next = self.herds.client_mut(number).answered(now, now, Some((member, &done)));
+                self.plan_herd_client(number, next.at);
+            }
+            Caller::Probe(number) => self.probe_answered(number, &done),
+            Caller::ReadBack => self.read_answered(&done),
+            Caller::Operator => {}
+            Caller::Herd(_) | Caller::Expect(_) | Caller::Client(..) | Caller::Server(..) => {
+                return false;
+            }
+        }
+        true
     }
 
     /// Sends a step's request again.
@@ -145,6 +177,9 @@ impl World {
             // A process that ends reports no outcome for a request.
             None | Some(Err(_)) => Err(RequestError::Unknown),
         };
+        if !died {
+            self.count_response(RequestKind::of(&pending.request), &answer);
+        }
         if is_lost {
             self.lose_call(call, Some(&answer));
         } else if let Some(taken) = self.take_call(call) {
@@ -328,9 +363,10 @@ impl World {
         self.scenario.forwards.then(|| self.machines.next_where(last, up)).flatten()
     }
 
-    /// The leader, or any running member if the hosts use no log.
+    /// The leader. If the hosts use no log, that is the reported primary, or else any running member.
     fn leader_or_any(&self) -> Option<MemberId> {
-        let without = (!self.parts().is_log_running()).then(|| self.machines.first_up());
+        let without = (!self.parts().is_log_running())
+            .then(|| self.reported_primary().or(self.machines.first_up()));
         self.log.leader().or(without.flatten())
     }
 

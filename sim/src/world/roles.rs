@@ -17,11 +17,11 @@ use crate::scenario::{Ending, Fault, Instruction, Origin};
 /// How often the world looks for the first primary.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 pub(super) const ROLES_NEED_TAP: &str =
-    "roles need the tap, or the testbed's log; name the member by its number";
+    "roles need the tap, the testbed's log or `Seat::report_role`; name the member by its number";
 
 impl World {
     pub(super) fn shows_roles(&self) -> bool {
-        self.parts().follows_log() || self.scenario.members == 1
+        self.parts().follows_log() || self.parts().reports_roles || self.scenario.members == 1
     }
 
     pub(super) fn why_unresolvable(&self, variables: &Variables) -> Option<&'static str> {
@@ -126,13 +126,16 @@ impl World {
         let leader = if self.parts().follows_log() {
             self.log.leader()
         } else {
-            (self.scenario.members == 1).then_some(MemberId(1))
+            self.reported_primary().or((self.scenario.members == 1).then_some(MemberId(1)))
         };
         leader.filter(|leader| self.machines.is_up(*leader))
     }
 
     /// The member with the role "primary". Only the tap shows a promotion, so without it that is the leader.
     pub(super) fn running_primary(&self) -> Option<MemberId> {
+        if self.parts().reports_roles {
+            return self.reported_primary();
+        }
         let has_tap = self.parts().follows_members();
         self.running_leader().filter(|it| self.observers.oracle().is_primary(*it) || !has_tap)
     }

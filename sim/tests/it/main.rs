@@ -18,9 +18,16 @@ mod files;
 mod history;
 mod installed;
 mod layering;
+#[cfg(target_os = "linux")]
+mod own_files;
 mod own_parts;
 mod questions;
 mod roles;
 mod scenarios;
 mod shrink;
+#[cfg(target_os = "linux")]
+#[path = "../../../lessor/test/tests/it/standby.rs"]
+mod standby;
+#[cfg(target_os = "linux")]
+mod test_host;
 mod timeline;

@@ -4,15 +4,16 @@
 
 use std::time::Duration;
 
-use lessor::Instant;
-use lessor::driver::{Log as _, Runtime as _};
+use lessor::driver::{CallError, Log as _, Runtime as _};
 use lessor::epoch::EpochLessor;
+use lessor::{Instant, RequestError};
 use lessor_sim::host::{Guarantees, Host, HostError, Seat};
+use tokio::sync::{mpsc, oneshot};
 
 use self::node::Node;
 use self::store::Store;
 use crate::bug::Bug;
-use crate::call;
+use crate::call::Call;
 use crate::journal::{Journal, Row};
 
 mod node;
@@ -34,14 +35,14 @@ impl Host for Replicated {
 
     async fn run(&self, mut seat: Seat) -> Result<(), HostError> {
         let runtime = seat.runtime();
-        let (journal, stored) = Journal::open(&runtime, || seat.file("snapshots")).await?;
+        let (mut journal, stored) = Journal::open(&seat.directory(), None)?;
         let (mut saved, snapshot) = stored.replicated;
         let leases = EpochLessor::new(&seat.config(), ELECTION_TIMEOUT, seat.random());
         let mut store = Store { leases, keys: [].into(), applied: saved, bug: self.bug };
         store.restore(runtime.now(), saved, &snapshot)?;
         let mut node = Node::new(store, seat.opaque_log()?);
         node.log.start(saved)?;
-        let mut inbox = call::serve(&seat);
+        let mut inbox = serve(&seat);
         let mut save_at = Instant::MAX;
         let result = async {
             loop {
@@ -59,9 +60,10 @@ impl Host for Replicated {
                 }
                 node.drain(runtime.now());
                 if runtime.now() >= save_at {
-                    let rows = [Row::Replicated(node.store.applied, node.store.snapshot().host)];
-                    let journal = journal.clone();
-                    runtime.run_blocking(move || journal.commit(&rows)).await?;
+                    journal.commit(&[Row::Replicated(
+                        node.store.applied,
+                        node.store.snapshot().host,
+                    )])?;
                     saved = node.store.applied;
                     node.log.applied(saved);
                     save_at = Instant::MAX;
@@ -74,4 +76,18 @@ impl Host for Replicated {
         node.log.close().await;
         result
     }
+}
+
+/// Starts to serve requests, and returns their inbox.
+fn serve(seat: &Seat) -> mpsc::UnboundedReceiver<Call> {
+    let (sender, inbox) = mpsc::unbounded_channel();
+    let clock = seat.runtime();
+    seat.serve_with(move |request| {
+        let (reply, response) = oneshot::channel();
+        // The client may have given up.
+        let reply = Box::new(|result| drop(reply.send(result)));
+        let _ = sender.send(Call { request, arrived: clock.now(), reply });
+        async { response.await.unwrap_or(Err(RequestError::Unknown)).map_err(CallError::Request) }
+    });
+    inbox
 }

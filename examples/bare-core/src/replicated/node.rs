@@ -67,7 +67,7 @@ impl<L: Log> Node<L> {
             Request::Promote if !leads => self.log.campaign(),
             Request::Demote if leads => self.log.resign(),
             Request::Promote | Request::Demote => call.respond(Ok(Response::Done)),
-            _ if !leads => call.fail(RequestError::NotPrimary { leader: self.leader() }),
+            _ if !leads => (call.reply)(Err(RequestError::NotPrimary { leader: self.leader() })),
             request if has_empty_item(&request) => call.respond(Err(Error::EmptyItem)),
             Request::Grant { id, ttl } => leases.grant(now, id, ttl, call),
             Request::GrantOnce { request, ttl } => {
@@ -143,11 +143,11 @@ impl<L: Log> Node<L> {
             ) => {
                 let id = request.lease();
                 let Some(lease) = lessor.lookup(id) else {
-                    return call.fail(RequestError::Unknown);
+                    return (call.reply)(Err(RequestError::Unknown));
                 };
                 Response::Granted { id, ttl: lease.record.ttl, index: self.store.applied }
             }
-            (_, Err(error)) => return call.fail(error),
+            (_, Err(error)) => return (call.reply)(Err(error)),
         };
         call.respond(Ok(response));
     }

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::io;
 use std::ops::Range;
 
+use lessor_test::survival::{Fate, Operation};
+
 use super::media::{PAGE, Pages};
-use super::operation::{Fate, Operation};
 
 /// The ID of a file on a disk. An fsync covers one file, whereas faults affect all files.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use lessor_test::survival::lost_names;
+
 use super::content::FileId;
 use crate::scenario::Unsynced;
 
@@ -80,12 +82,13 @@ impl Directory {
     /// Keeps or undoes the unsynced changes. A tear leaves each name in any of its states since the last fsync,
     /// independently of the other names.
     pub(super) fn cut_power(&mut self, unsynced: Unsynced, seed: u64) {
-        for (bit, (path, before)) in (0..).zip(self.unsynced.drain(..).rev()) {
-            let is_lost = match unsynced {
-                Unsynced::Keep => false,
-                Unsynced::Drop => true,
-                Unsynced::Tear => seed.rotate_right(bit) & 1 == 1,
-            };
+        let mask = match unsynced {
+            Unsynced::Keep => 0,
+            Unsynced::Drop => u64::MAX,
+            Unsynced::Tear => seed,
+        };
+        let lost = lost_names(self.unsynced.iter().map(|(path, _)| vec![path]).collect(), mask);
+        for ((path, before), is_lost) in self.unsynced.drain(..).zip(lost).rev() {
             if is_lost {
                 self.cached.remove(&path);
                 self.cached.extend(before.map(|file| (path, file)));

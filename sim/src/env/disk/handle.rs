@@ -46,6 +46,29 @@ impl FaultyDisk {
         Self::default()
     }
 
+    /// Creates another disk of the same machine. This one's fuse counts its operations, and cuts the power of both.
+    pub(crate) fn attached(&self) -> Self {
+        Self(Arc::new(Mutex::new(DiskState {
+            machine: Some(self.clone()),
+            ..DiskState::default()
+        })))
+    }
+
+    /// How many operations a fuse would have counted so far.
+    pub(crate) fn operations(&self) -> u64 {
+        self.state().operations
+    }
+
+    /// Whether the power is off because the fuse has blown.
+    pub(crate) fn has_blown(&self) -> bool {
+        self.state().has_blown
+    }
+
+    /// A write that the last power cut has lost, in words.
+    pub(crate) fn loss(&self) -> Option<String> {
+        self.state().loss.clone()
+    }
+
     /// Arms a fuse that cuts the power at a future operation, replacing any other fuse.
     ///
     /// Any power cut disarms it; killing the process does not. A no-op while the power is off.
@@ -79,6 +102,7 @@ impl FaultyDisk {
     pub fn power_on(&self) {
         let mut state = self.state();
         if std::mem::take(&mut state.off) {
+            state.has_blown = false;
             state.files.iter_mut().for_each(Content::reload);
             state.invalidate_mounts();
         }

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use lessor_test::survival::Operation;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
-use super::operation::Operation;
 use crate::scenario::Unsynced;
 
 /// Counts of failed operations.

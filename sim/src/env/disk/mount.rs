@@ -9,12 +9,14 @@ use std::sync::MutexGuard;
 use std::task::{Context, Poll, Waker};
 
 use lessor::backend::{Files, OpenFile};
+use lessor_test::survival::Operation;
+use lessor_test::{DiskOperation, Injected};
 use redb::{BackendError, StorageBackend};
 
 use super::content::{FileId, out_of_range};
 use super::directory;
 use super::handle::FaultyDisk;
-use super::operation::Operation;
+use super::power::directory_seed;
 use super::state::{DiskState, power_lost};
 
 /// A process's access to a [`FaultyDisk`], for `redb::Builder::create_with_backend`.
@@ -63,6 +65,26 @@ impl Mount {
         }
     }
 
+    /// Exposes an operation in a real directory to the faults of this disk.
+    pub(crate) fn inject(&self, operation: DiskOperation) -> Option<Injected> {
+        let Ok(mut state) = self.state() else { return Some(Injected::Refusal) };
+        if let Some(fuse) = state.tick_fuse(operation == DiskOperation::Sync) {
+            state.cut_power(fuse.unsynced, fuse.seed);
+            return Some(Injected::PowerCut(directory_seed(fuse.unsynced, fuse.seed)));
+        }
+        match operation {
+            DiskOperation::Append if state.media.full => {
+                state.media.failures.refused += 1;
+                Some(Injected::NoSpace)
+            }
+            DiskOperation::Append | DiskOperation::Change => None,
+            DiskOperation::Sync => {
+                let (unsynced, seed) = state.media.poll_fsync_failure()?;
+                Some(Injected::FailedSync(directory_seed(unsynced, seed)))
+            }
+        }
+    }
+
     pub(super) fn is_full(&self) -> bool {
         self.disk.state().media.full
     }
@@ -94,7 +116,7 @@ impl Mount {
     /// Locks the disk's state, if this mount is still valid.
     pub(super) fn state(&self) -> io::Result<MutexGuard<'_, DiskState>> {
         let state = self.disk.state();
-        if state.off {
+        if state.off || state.machine.as_ref().is_some_and(FaultyDisk::power_is_off) {
             Err(power_lost())
         } else if state.epoch != self.epoch {
             Err(io::Error::other("the process that mounted this disk is dead"))

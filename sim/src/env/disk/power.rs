@@ -41,3 +41,12 @@ pub struct PowerCut {
     /// Whether the durable data differs from what the process saw. If not, the fault was vacuous.
     pub lossy: bool,
 }
+
+/// The seed with which a `lessor_test::Directory` treats its unsynced writes in this way.
+pub(crate) fn directory_seed(unsynced: Unsynced, seed: u64) -> u64 {
+    match unsynced {
+        Unsynced::Drop => 0,
+        Unsynced::Keep => 1,
+        Unsynced::Tear => seed.max(2),
+    }
+}

@@ -4,12 +4,14 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
+use lessor_test::survival::{Fate, Operation, sample_fates};
+
 use super::content::{Content, FileId};
 use super::directory::Directory;
 use super::event::{Noted, OnPlatter};
+use super::handle::FaultyDisk;
 use super::image::Images;
 use super::media::Media;
-use super::operation::{Fate, Operation, sample_fates};
 use super::power::{Fuse, FuseAt, PowerCut};
 use crate::scenario::Unsynced;
 
@@ -48,6 +50,13 @@ pub(super) struct DiskState {
     /// Mounts of an earlier epoch are invalid.
     pub(super) epoch: u64,
     pub(super) fuse: Option<Fuse>,
+    /// The first disk of the same machine, whose fuse counts this one's operations too.
+    pub(super) machine: Option<FaultyDisk>,
+    /// The number of operations that the fuse has seen.
+    pub(super) operations: u64,
+    /// Whether the fuse has cut the power, and the first write that the cut has lost, until the power returns.
+    pub(super) has_blown: bool,
+    pub(super) loss: Option<String>,
     /// The mount that holds the lock of each file.
     pub(super) locks: BTreeMap<FileId, u64>,
     /// A countdown of lock acquisitions, and the callback that runs before the last one.
@@ -182,19 +191,28 @@ impl DiskState {
     }
 
     /// Counts an operation, and returns the fuse if it blows.
-    fn tick_fuse(&mut self, is_sync: bool) -> Option<Fuse> {
+    pub(super) fn tick_fuse(&mut self, is_sync: bool) -> Option<Fuse> {
+        if let Some(machine) = &self.machine {
+            let mut machine = machine.state();
+            return machine
+                .tick_fuse(is_sync)
+                .inspect(|fuse| machine.cut_power(fuse.unsynced, fuse.seed));
+        }
+        self.operations += 1;
         let left = match &mut self.fuse.as_mut()?.at {
             FuseAt::Operation(left) => left,
             FuseAt::Sync(left) | FuseAt::AfterSync(left) if is_sync => left,
             FuseAt::Sync(_) | FuseAt::AfterSync(_) => return None,
         };
         *left = left.saturating_sub(1);
-        if *left == 0 { self.fuse.take() } else { None }
+        self.has_blown = *left == 0;
+        self.fuse.take_if(|_| self.has_blown)
     }
 
     pub(super) fn cut_power(&mut self, unsynced: Unsynced, seed: u64) {
         assert!(!self.off, "power is cut once");
         let mut cut = PowerCut::default();
+        self.loss = None;
         for file in (0..self.files.len()).map(FileId) {
             self.resolve_unsynced(file, unsynced, seed, &mut cut);
         }
@@ -234,7 +252,18 @@ impl DiskState {
                 Fate::Torn(_) => &mut cut.torn,
             } += 1;
         }
-        cut.lossy |= self.file(file).has_lost(&operations);
+        if self.file(file).has_lost(&operations) {
+            cut.lossy = true;
+            let lost =
+                operations.iter().zip(&fates).filter(|(_, fate)| !matches!(fate, Fate::Kept));
+            let write = lost.clone().find_map(|(operation, _)| match operation {
+                Operation::Write(offset, data) => {
+                    Some(format!("a write of {} bytes at byte {offset}", data.len()))
+                }
+                Operation::SetLen(_) => None,
+            });
+            self.loss = Some(write.unwrap_or("a change of its length".to_owned()));
+        }
     }
 
     pub(super) fn invalidate_mounts(&mut self) {

@@ -81,6 +81,16 @@ impl<S: Debug + Send + 'static> Client<S> {
         Storage(self.process.clone())
     }
 
+    /// A real directory for the client's files, with `std::fs` or any library. It survives restarts. A kill is a crash
+    /// of the machine, which loses unsynced data as a [`lessor_test::Directory`] does.
+    #[must_use]
+    pub fn directory(&self) -> std::path::PathBuf {
+        let mut world = self.process.shared.world();
+        let known = world.clients[self.process.client].directory.take();
+        let directory = known.unwrap_or_else(|| world.new_directory());
+        world.clients[self.process.client].directory.insert(directory).path()
+    }
+
     /// Listens for [connections](Self::connect) from other clients, until the listener is dropped.
     ///
     /// # Errors

@@ -64,7 +64,7 @@ pub(super) fn dispatch<T>(work: impl FnOnce() -> T) -> T {
     tracing::dispatcher::with_default(&DISPATCHERS[0], work)
 }
 
-fn is_of_application(target: &str, level: Level) -> bool {
+pub(crate) fn is_of_application(target: &str, level: Level) -> bool {
     match target.split("::").next() {
         Some("madsim" | "lessor" | "lessor_raft") => false,
         // tokio's instrumentation, for its console.

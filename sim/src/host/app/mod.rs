@@ -32,6 +32,8 @@ pub use self::addresses::member_name;
 pub(crate) use self::application::{AnyApplication, Application, Store, WrapStore};
 pub use self::client::{Client, ClientError};
 pub(crate) use self::logging::LogFilter;
+#[cfg(feature = "cli")]
+pub(crate) use self::logging::is_of_application;
 #[cfg(tokio_unstable)]
 pub(super) use self::member::on_tokio;
 pub use self::net::Listener;
@@ -40,7 +42,9 @@ pub use self::state::RunStatus;
 pub(crate) use self::state::{Condition, When};
 pub use self::storage::Storage;
 pub(super) use self::supervisor::Supervisor;
-pub(super) use self::system::{control_threads, enter_run, reserve_descriptors};
+pub(super) use self::system::{
+    control_threads, enter_run, reserve_descriptors, take_refused_thread,
+};
 
 /// The prefix of the line in which a process of the test program reports the turn and the code of a client's `exit`.
 pub(crate) const EXIT_MARKER: &str = "lessor-sim: exit in turn ";

@@ -96,11 +96,11 @@ pub(crate) fn registry() -> Registry {
         .with(cluster::redirect::Redirect::new)
         .with(cluster::administration::MembershipProgress::new)
         .with(cluster::eviction::Eviction::new)
-        .with(|_| history::lease::LastingLease)
-        .with(|_| history::revoke::LastingRevoke)
-        .with(|_| history::holder::SingleHolder)
-        .with(|_| history::token::TokenOrder)
-        .with(history::grant::ValidGrant::new)
+        .with(history::LastingLease::new)
+        .with(history::LastingRevoke::new)
+        .with(history::SingleHolder::new)
+        .with(history::TokenOrder::new)
+        .with(history::ValidGrant::new)
 }
 
 /// The checkers of the catalogue, in the order in which they run.

@@ -283,7 +283,7 @@ function words(e) {
     case 'role': return e.w ?? e.role;
     case 'process': return e.w ?? PROCESS[e.what] ?? e.what;
     case 'disk': if (e.op === 'sync' && e.index != null) return `${e.w ?? e.what}; part ${e.part} of commit #${e.index} is durable`;
-      return `${e.op !== 'cut' && e.w || e.what}${e.index == null ? '' : ` (commit #${e.index}, part ${e.part})`}${e.torn == null ? '' : `; of its writes ${e.kept} kept, ${e.dropped} dropped, ${e.torn} torn`}`;
+      return `${e.w ?? e.what}${e.index == null ? '' : ` (commit #${e.index}, part ${e.part})`}${e.w || e.torn == null ? '' : `; of its writes ${e.kept} kept, ${e.dropped} dropped, ${e.torn} torn`}`;
     case 'bin': return Object.entries(e.counts).map(([what, count]) => `${count} ${what}`).join(', ');
     default: return e.w ?? [kindOf(e), e.kind, e.what].filter(Boolean).join(' ');
   }

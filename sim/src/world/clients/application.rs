@@ -161,10 +161,15 @@ impl World {
                 self.plan_client(LEADER_POLL_INTERVAL, ClientDue::Start(client));
             }
             ClientDue::Start(client) => {
-                let text = match self.clients[client].start() {
+                let mut text = match self.clients[client].start() {
                     0 => "starts".to_owned(),
                     lost => format!("starts; unsynced writes lost: {lost}"),
                 };
+                if let Some(directory) = &self.clients[client].directory {
+                    let losses =
+                        directory.restart().expect("the temporary directory can be written");
+                    text.extend(losses.iter().map(|loss| format!("; {loss}")));
+                }
                 self.clients.life(client, |life| {
                     life.last_start = self.now();
                     life.returned_at = None;
@@ -280,7 +285,8 @@ impl World {
         until: Option<Duration>,
     ) {
         if !self.has_ended() {
-            self.observers.note_client(self.now(), self.clients.name(client), what, text, until);
+            let text = self.without_paths(text);
+            self.observers.note_client(self.now(), self.clients.name(client), what, &text, until);
         }
     }
 

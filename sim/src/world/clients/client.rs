@@ -26,6 +26,7 @@ pub(crate) struct Client {
     /// The number of the last process in which the client's own code opened a connection.
     pub(crate) connected_in: Option<u64>,
     storage: ClientStorage,
+    pub(crate) directory: Option<lessor_test::Directory>,
     /// The maximum latency of a healthy link.
     pub(super) max_hop_ms: u32,
     /// The wall clock's offset from the true time in nanoseconds, without the steps that faults inject.
@@ -98,6 +99,7 @@ impl Client {
             starts: 0,
             connected_in: None,
             storage: ClientStorage::default(),
+            directory: None,
             max_hop_ms: 5,
             wall_clock_skew: (skew_ms - i64::from(MAX_SKEW_MS)) * 1_000_000,
             faults: Effects::default(),
@@ -152,6 +154,10 @@ impl Client {
         let was_up = self.is_up();
         if was_up {
             self.process = if is_crash { Process::Killed } else { Process::Down };
+        }
+        if let Some(directory) = self.directory.as_ref().filter(|_| was_up && is_crash) {
+            let loses_all = self.random.1.chance(50);
+            directory.cut_power(if loses_all { 0 } else { self.random.1.below(u32::MAX).into() });
         }
         was_up
     }

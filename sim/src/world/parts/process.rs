@@ -19,6 +19,8 @@ pub(crate) struct Process {
     failure: Option<Failure>,
     /// Whether the member has resigned, and not campaigned since.
     resigned: bool,
+    /// Whether the host has reported that it is the primary.
+    is_primary: bool,
     /// When the engine's last wait for a CPU ends.
     starved_until: Duration,
     /// The number of the last process that responded after it was killed, while it finished its current poll.
@@ -97,8 +99,18 @@ impl Process {
         self.since = now;
         self.number += 1;
         self.resigned = false;
+        self.is_primary = false;
         self.failure = None;
         self.start = Start::Unknown;
+    }
+
+    pub(crate) fn is_primary(&self) -> bool {
+        self.is_primary
+    }
+
+    /// Returns the previous value.
+    pub(crate) fn set_primary(&mut self, is_primary: bool) -> bool {
+        std::mem::replace(&mut self.is_primary, is_primary)
     }
 
     pub(crate) fn start(&self) -> &Start {

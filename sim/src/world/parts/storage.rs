@@ -1,12 +1,13 @@
-//! A machine's disks, their backup, the commits in flight, and the power cut that waits for one.
+//! A machine's disks and directories, their backup, the commits in flight, and the power cut that waits for one.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use lessor::{MemberId, Transaction};
 use lessor_raft::machine::saved_starts;
+use lessor_test::Directory;
 
-use crate::env::disk::{FaultyDisk, Fuse, FuseAt};
+use crate::env::disk::{FaultyDisk, Fuse, FuseAt, directory_seed};
 use crate::env::journal::last_record_offset;
 use crate::judge::Exchange;
 use crate::scenario::{Crash, CrashWhen, Edit, Script, Unsynced};
@@ -18,6 +19,10 @@ pub(crate) struct Storage {
     log_disk: FaultyDisk,
     /// The other files of a custom host or log. Power cuts are their only faults too.
     files: BTreeMap<String, FaultyDisk>,
+    directories: BTreeMap<Sharing, Directory>,
+    /// The count of disk operations when the last commit began, and the most that one commit has had.
+    commit_start: u64,
+    most_operations: u64,
     /// Whether `disk` and `log_disk` are the same. A commit then writes nothing, and the log's next write makes it
     /// durable.
     synced_by_log: bool,
@@ -41,6 +46,14 @@ pub(crate) struct Storage {
     undeleted_leases: usize,
     /// The number of written bytes that `take_written` has already returned.
     bytes_timed: u64,
+}
+
+/// Whose a real directory is.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Sharing {
+    Own,
+    /// All members that ask for it have the same.
+    Shared,
 }
 
 #[derive(Default)]
@@ -286,17 +299,36 @@ impl Storage {
     /// Triggers a power cut that waits for this commit, now or during it.
     pub(crate) fn before_commit(&mut self) {
         self.crash_at(CrashWhen::BeforeCommit);
+        self.before_possible_commit();
+    }
+
+    /// Aims a waiting power cut at the disk operations that follow, if there will be any.
+    pub(crate) fn before_possible_commit(&mut self) {
+        self.commit_start = self.disk.operations();
         if let Some(PendingCrash { crash, seed, .. }) = self.crash
-            && crash.when == CrashWhen::DuringCommit
+            && matches!(crash.when, CrashWhen::BeforeCommit | CrashWhen::DuringCommit)
         {
             let at = FuseAt::Operation(crash.disk_operation);
             self.disk.set_fuse(Fuse { at, unsynced: crash.unsynced, seed });
         }
     }
 
+    pub(crate) fn after_possible_commit(&mut self) {
+        if self.disk.operations() > self.commit_start {
+            self.after_commit(true);
+        }
+        self.disk.remove_fuse();
+    }
+
+    /// The most disk operations of one commit, including the one at which the power has failed.
+    pub(crate) fn most_operations(&self) -> u64 {
+        self.most_operations
+    }
+
     /// Records the result of a commit before the engine sees it, and triggers a power cut that waits for this moment.
     pub(crate) fn after_commit(&mut self, succeeded: bool) {
         self.commits.failed |= !succeeded && !self.disk.power_is_off();
+        self.most_operations = self.most_operations.max(self.disk.operations() - self.commit_start);
         self.crash_at(CrashWhen::AfterCommit);
         if !self.synced_by_log {
             self.disk.remove_fuse();
@@ -351,6 +383,7 @@ impl Storage {
         for (number, disk) in (0..).zip(self.other_disks()) {
             disk.cut_power(unsynced, (!seed).wrapping_add(number));
         }
+        self.directories.values().for_each(|it| it.cut_power(directory_seed(unsynced, seed)));
     }
 
     fn other_disks(&self) -> impl Iterator<Item = &FaultyDisk> {
@@ -359,14 +392,50 @@ impl Storage {
 
     /// Returns the file of this name, and creates it if it is new.
     pub(crate) fn file(&mut self, name: &str) -> FaultyDisk {
-        let file = self.files.entry(name.to_owned()).or_default();
+        let file = self.files.entry(name.to_owned()).or_insert_with(|| self.disk.attached());
         if self.disk.power_is_off() {
             file.cut_power(Unsynced::Drop, 0);
         }
         file.clone()
     }
 
+    pub(crate) fn directory(&self, sharing: Sharing) -> Option<&Directory> {
+        self.directories.get(&sharing)
+    }
+
+    pub(crate) fn add_directory(&mut self, sharing: Sharing, directory: Directory) {
+        self.directories.insert(sharing, directory);
+    }
+
+    pub(crate) fn has_directory(&self) -> bool {
+        !self.directories.is_empty()
+    }
+
+    /// The files that the user's code has, each with its name. `has_disk` says whether the first disk is one.
+    fn own_files(&self, has_disk: bool) -> impl Iterator<Item = (String, &FaultyDisk)> {
+        let named = self.files.iter().map(|(name, file)| (format!("`{name}`"), file));
+        has_disk.then(|| ("the disk".to_owned(), &self.disk)).into_iter().chain(named)
+    }
+
+    pub(crate) fn is_own_written(&self, has_disk: bool) -> bool {
+        self.own_files(has_disk).any(|(_, file)| file.counters().writes > 0)
+            || self.directories.values().any(Directory::was_written)
+    }
+
+    /// What the power cut has lost of the user's files, in words.
+    pub(crate) fn own_losses(&self, has_disk: bool) -> Vec<String> {
+        let of_file = |(name, file): (_, &FaultyDisk)| {
+            Some(format!("{name} was not synced, and lost {}", file.loss()?))
+        };
+        let of_directories =
+            self.directories.values().flat_map(Directory::losses).map(|it| it.to_string());
+        self.own_files(has_disk).filter_map(of_file).chain(of_directories).collect()
+    }
+
     pub(crate) fn power_on(&self) {
+        for directory in self.directories.values() {
+            directory.restart().expect("the temporary directory can be written");
+        }
         self.disk.power_on();
         self.other_disks().for_each(FaultyDisk::power_on);
     }

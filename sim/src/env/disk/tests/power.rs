@@ -3,9 +3,9 @@
 use std::io;
 use std::ops::Bound;
 
+use lessor_test::survival::SECTOR;
 use redb::StorageBackend;
 
-use crate::env::disk::operation::SECTOR;
 use crate::env::disk::{Counters, FaultyDisk, Fuse, FuseAt, Mount, PowerCut};
 use crate::scenario::Unsynced;
 

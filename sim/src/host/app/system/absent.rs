@@ -13,6 +13,10 @@ pub(in crate::host) fn control_threads(_: &mut madsim::runtime::Runtime) {}
 
 pub(in crate::host) fn enter_run(_: u64) {}
 
+pub(in crate::host) fn take_refused_thread() -> bool {
+    false
+}
+
 pub(in crate::host) fn reserve_descriptors(_: usize, _: u8) -> impl Sized {
     System
 }

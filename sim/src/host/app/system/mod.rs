@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use lessor_sim_libc::Call;
 pub(in crate::host) use lessor_sim_libc::enter_run;
+pub(in crate::host) use lessor_sim_libc::take_refused_thread;
 
 use self::kernel::Kernel;
 pub(super) use self::member::MemberSystem;

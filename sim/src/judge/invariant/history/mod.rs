@@ -1,45 +1,57 @@
-//! Guarantees that are checked from the clients' [history](crate::judge::history) alone, on any host.
-//!
-//! Each is a necessary condition of linearizability for one lease or item, so none needs a search.
+//! The rules of `lessor-test` on the clients' [history](crate::judge::history), as checkers for any host.
 
-use std::fmt::Display;
+use lessor::Ttl;
+use lessor_test::history::{Contradiction, RULES};
 
-use crate::judge::history::{Call, Interval};
-use crate::judge::{Check, Checker as _, PropertyDef, Subject};
+use crate::judge::history::{Call, History};
+use crate::judge::{Check, Checker, PropertyDef, Subject};
+use crate::scenario::Script;
 
-pub(super) mod grant;
-pub(super) mod holder;
-pub(super) mod lease;
-pub(super) mod revoke;
 #[cfg(test)]
 mod tests;
-pub(super) mod token;
 
 /// The properties that need nothing but responses.
-pub(crate) const HISTORY_PROPERTIES: [PropertyDef; 5] = [
-    lease::LastingLease::PROPERTY,
-    revoke::LastingRevoke::PROPERTY,
-    holder::SingleHolder::PROPERTY,
-    token::TokenOrder::PROPERTY,
-    grant::ValidGrant::PROPERTY,
+pub(crate) const HISTORY_PROPERTIES: [PropertyDef; RULES.len()] = [
+    LastingLease::PROPERTY,
+    LastingRevoke::PROPERTY,
+    SingleHolder::PROPERTY,
+    TokenOrder::PROPERTY,
+    ValidGrant::PROPERTY,
 ];
 
-/// Fails a call whose response contradicts that of the `earlier` call.
-fn contradiction(expected: impl Display, call: Call<'_>, earlier: Interval) -> Check {
-    let times = [earlier.sent, earlier.answered, call.during.sent, call.during.answered];
-    Check::fail(expected, call)
-        .with(Subject::of_request(call.request))
-        .with(times.map(Subject::Event))
+pub(super) type LastingLease = HistoryRule<0>;
+pub(super) type LastingRevoke = HistoryRule<1>;
+pub(super) type SingleHolder = HistoryRule<2>;
+pub(super) type TokenOrder = HistoryRule<3>;
+pub(super) type ValidGrant = HistoryRule<4>;
+
+#[derive(Default)]
+pub(super) struct HistoryRule<const RULE: usize> {
+    /// The minimum TTL of each member, since any may have served a grant.
+    min_ttls: Vec<Ttl>,
 }
 
-/// Returns the first failure, or else the last check; a skip if there are no checks.
-fn all(checks: impl Iterator<Item = Check>) -> Check {
-    let mut result = Check::skip();
-    for check in checks {
-        if check.is_failure() {
-            return check;
-        }
-        result = check;
+impl<const RULE: usize> HistoryRule<RULE> {
+    pub(super) fn new(scenario: &Script) -> Self {
+        let configs = scenario.config.own.values().chain([&scenario.config.all]);
+        Self { min_ttls: configs.map(|config| config.min_ttl).collect() }
     }
-    result
+}
+
+impl<const RULE: usize> Checker for HistoryRule<RULE> {
+    const PROPERTY: PropertyDef = PropertyDef::safety(RULES[RULE].id, RULES[RULE].title);
+    const READS_HISTORY: bool = true;
+
+    fn on_response(&mut self, history: &History, call: Call<'_>) -> Check {
+        let Contradiction { expected, lease, earlier } =
+            match (RULES[RULE].check)(history, call, &self.min_ttls) {
+                None => return Check::skip(),
+                Some(Ok(())) => return Check::pass(),
+                Some(Err(contradiction)) => contradiction,
+            };
+        let failed = Check::fail(expected, call).with_lease(lease);
+        let Some(earlier) = earlier else { return failed };
+        let times = [earlier.sent, earlier.answered, call.during.sent, call.during.answered];
+        failed.with(Subject::of_request(call.request)).with(times.map(Subject::Event))
+    }
 }

@@ -4,12 +4,8 @@ use std::time::Duration;
 
 use lessor::{Error, Instant, LogIndex, Request, RequestError, RequestId, Response, Ttl};
 
-use super::grant::ValidGrant;
-use super::holder::SingleHolder;
-use super::lease::LastingLease;
-use super::revoke::LastingRevoke;
-use super::token::TokenOrder;
-use crate::judge::history::History;
+use super::{LastingLease, LastingRevoke, SingleHolder, TokenOrder, ValidGrant};
+use crate::judge::history::{self, History};
 use crate::judge::invariant::harness::{fails, lease, renew, renewed};
 use crate::judge::{Asker, Checker, Event, Kind};
 use crate::scenario::{Clocks, Configs, Script};
@@ -47,7 +43,7 @@ impl<C: Checker> Run<C> {
     fn emit(&mut self, kind: Kind<'_>) -> bool {
         self.now += Duration::from_millis(1);
         let event = Event { now: self.now, member: None, clock: Instant::ZERO, kind };
-        let call = self.history.handle_event(&event);
+        let call = history::handle_event(&mut self.history, &event);
         call.is_some_and(|call| fails::<C>(&self.checker.on_response(&self.history, call)))
     }
 
@@ -121,7 +117,7 @@ fn applied(index: u64) -> Answer {
 #[test]
 fn canary_lease_ends_early() {
     for (secs, is_early) in [(9, true), (10, false)] {
-        let mut run = Run::with_leases(LastingLease);
+        let mut run = Run::with_leases(LastingLease::default());
         run.wait(8);
         run.holds(renew(7), Ok(renewed(10_000)));
         run.emit(Kind::Down { all: true });
@@ -132,13 +128,13 @@ fn canary_lease_ends_early() {
 
 #[test]
 fn canary_lease_granted_twice() {
-    assert!(Run::with_leases(LastingLease).fails(grant(7, 10), granted(7, 10)));
+    assert!(Run::with_leases(LastingLease::default()).fails(grant(7, 10), granted(7, 10)));
 }
 
 #[test]
 fn revoke_excuses_end_unless_denied() {
     for (answer, is_early) in [(applied(3), false), (UNKNOWN, false), (DENIED, true)] {
-        let mut run = Run::with_leases(LastingLease);
+        let mut run = Run::with_leases(LastingLease::default());
         run.holds(revoke(7), answer);
         assert_eq!(run.fails(renew(7), NOT_FOUND), is_early);
     }
@@ -147,7 +143,7 @@ fn revoke_excuses_end_unless_denied() {
 #[test]
 fn only_unknown_revoke_reaches_next_lease() {
     for (answer, is_early) in [(applied(3), true), (UNKNOWN, false)] {
-        let mut run = Run::with_leases(LastingLease);
+        let mut run = Run::with_leases(LastingLease::default());
         run.holds(revoke(7), answer);
         run.holds(grant(7, 10), granted(7, 10));
         assert_eq!(run.fails(renew(7), NOT_FOUND), is_early);
@@ -156,7 +152,7 @@ fn only_unknown_revoke_reaches_next_lease() {
 
 #[test]
 fn read_may_precede_concurrent_grant() {
-    let mut run = Run::new(LastingLease);
+    let mut run = Run::new(LastingLease::default());
     let read = run.send(renew(7));
     run.holds(grant(7, 10), granted(7, 10));
     assert!(!run.answer_fails(read, NOT_FOUND));
@@ -169,7 +165,7 @@ fn repeated_grant_once_promises_nothing() {
     let id = request.lease().get();
     let once = Request::GrantOnce { request, ttl };
     for (secs, is_early) in [(1, true), (3, false)] {
-        let mut run = Run::new(LastingLease);
+        let mut run = Run::new(LastingLease::default());
         run.holds(once.clone(), granted(id, 10));
         run.wait(8);
         run.holds(once.clone(), granted(id, 10));
@@ -180,8 +176,8 @@ fn repeated_grant_once_promises_nothing() {
 
 #[test]
 fn drift_shortens_promise() {
-    let history = History::new(&Clocks { bound_ppm: 100_000, ..Clocks::default() });
-    let mut run = Run { history, ..Run::new(LastingLease) };
+    let history = history::new(&Clocks { bound_ppm: 100_000, ..Clocks::default() });
+    let mut run = Run { history, ..Run::new(LastingLease::default()) };
     run.holds(grant(7, 10), granted(7, 10));
     run.wait(8);
     assert!(run.fails(renew(7), NOT_FOUND));
@@ -191,7 +187,7 @@ fn drift_shortens_promise() {
 
 #[test]
 fn fast_clock_voids_promises_until_healed() {
-    let mut run = Run::with_leases(LastingLease);
+    let mut run = Run::with_leases(LastingLease::default());
     run.emit(Kind::ClockUnsteady { ahead: true });
     run.emit(Kind::Healed { core: &[], all: true });
     run.holds(renew(7), NOT_FOUND);
@@ -201,7 +197,7 @@ fn fast_clock_voids_promises_until_healed() {
 
 #[test]
 fn restore_voids_responses() {
-    let mut run = Run::with_leases(LastingLease);
+    let mut run = Run::with_leases(LastingLease::default());
     let in_flight = run.send(renew(7));
     run.emit(Kind::BeganAnew { config: &Configs::default(), entries: &[] });
     assert!(!run.answer_fails(in_flight, Ok(renewed(10_000))));
@@ -210,7 +206,7 @@ fn restore_voids_responses() {
 
 #[test]
 fn volatile_host_may_forget_only_at_exit() {
-    let mut run = Run::with_leases(LastingLease);
+    let mut run = Run::with_leases(LastingLease::default());
     run.history.set_volatile();
     assert!(run.fails(renew(7), NOT_FOUND));
     run.emit(Kind::Down { all: true });
@@ -221,7 +217,7 @@ fn volatile_host_may_forget_only_at_exit() {
 fn canary_ended_lease_returns() {
     for (end, answer) in [(revoke(7), applied(3)), (renew(7), NOT_FOUND)] {
         for (regrant, has_returned) in [(DENIED, true), (UNKNOWN, false)] {
-            let mut run = Run::with_leases(LastingRevoke);
+            let mut run = Run::with_leases(LastingRevoke::default());
             run.holds(end.clone(), answer.clone());
             run.holds(grant(7, 10), regrant);
             assert_eq!(run.fails(renew(7), Ok(renewed(10_000))), has_returned);
@@ -232,7 +228,7 @@ fn canary_ended_lease_returns() {
 #[test]
 fn canary_item_outlives_lease() {
     for is_granted_again in [false, true] {
-        let mut run = Run::with_leases(LastingRevoke);
+        let mut run = Run::with_leases(LastingRevoke::default());
         run.holds(claim(7), applied(3));
         run.holds(revoke(7), applied(4));
         if is_granted_again {
@@ -244,7 +240,7 @@ fn canary_item_outlives_lease() {
 
 #[test]
 fn canary_detached_item_returns() {
-    let mut run = Run::with_leases(LastingRevoke);
+    let mut run = Run::with_leases(LastingRevoke::default());
     run.holds(claim(7), applied(3));
     run.holds(detach(7), applied(4));
     assert!(run.fails(lease_of(), held_by(7)));
@@ -260,7 +256,7 @@ fn canary_second_holder() {
     {
         for (request, answer) in [(claim(8), applied(4)), (lease_of(), Ok(Response::LeaseOf(None)))]
         {
-            let mut run = Run::with_leases(SingleHolder);
+            let mut run = Run::with_leases(SingleHolder::default());
             run.holds(claim(7), applied(3));
             run.holds(between.clone(), UNKNOWN);
             assert_eq!(run.fails(request, answer), is_held, "{between}");
@@ -270,7 +266,7 @@ fn canary_second_holder() {
 
 #[test]
 fn canary_concurrent_claims_succeed() {
-    let mut run = Run::with_leases(SingleHolder);
+    let mut run = Run::with_leases(SingleHolder::default());
     let first = run.send(claim(7));
     run.holds(claim(8), applied(3));
     assert!(!run.answer_fails(first, applied(4)));
@@ -279,7 +275,7 @@ fn canary_concurrent_claims_succeed() {
 
 #[test]
 fn expiry_frees_item() {
-    let mut run = Run::with_leases(SingleHolder);
+    let mut run = Run::with_leases(SingleHolder::default());
     run.holds(claim(7), applied(3));
     run.wait(10);
     run.holds(grant(7, 10), granted(7, 10));
@@ -288,7 +284,7 @@ fn expiry_frees_item() {
 
 #[test]
 fn canary_token_repeats() {
-    let mut run = Run::new(TokenOrder);
+    let mut run = Run::new(TokenOrder::default());
     let concurrent = run.send(claim(8));
     run.holds(claim(7), applied(5));
     assert!(!run.answer_fails(concurrent, applied(3)));
