@@ -38,6 +38,9 @@ mod own_log {}
 #[doc = include_str!("../use/bare-core.md")]
 mod bare_core {}
 
+#[doc = include_str!("../use/property-tests.md")]
+mod property_tests {}
+
 #[doc = include_str!("../use/replicated-store.md")]
 mod replicated_store {}
 
