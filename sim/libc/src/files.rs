@@ -8,6 +8,7 @@ use std::path::Path;
 use libc::{c_char, c_int, c_uint, c_void, iovec, off_t, off64_t};
 
 use crate::interpose::{errno, overrides, result};
+use crate::locks;
 use crate::watch::{self, FileCall, Watched};
 
 overrides! {
@@ -129,7 +130,16 @@ overrides! {
         named(at, path, || real(at, path, flags))
     }
 
+    fn flock as real(fd: c_int, operation: c_int) -> c_int {
+        let code = real(fd, operation);
+        if code == 0 && operation != libc::LOCK_UN {
+            locks::after_lock(fd);
+        }
+        code
+    }
+
     fn close as real(fd: c_int) -> c_int {
+        locks::before_close(fd);
         watch::forget(fd);
         #[cfg(feature = "process")]
         crate::overrides::before_close(fd);

@@ -32,6 +32,7 @@
 mod descriptors;
 mod files;
 mod interpose;
+mod locks;
 #[cfg(feature = "process")]
 mod options;
 #[cfg(feature = "process")]

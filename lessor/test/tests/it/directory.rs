@@ -161,3 +161,22 @@ fn other_files_are_untouched() {
         assert_eq!(fs::read(path).unwrap(), b"data");
     }
 }
+
+/// Any test of the same program may spawn a child, which has a copy of each descriptor for a moment.
+#[test]
+fn lock_ends_with_the_last_descriptor_of_this_process() {
+    let directory = Directory::new().unwrap();
+    let open = || File::create(directory.path().join("lock")).unwrap();
+    let holder = open();
+    holder.try_lock().unwrap();
+    let duplicate = holder.try_clone().unwrap();
+    let mut child =
+        Command::new("sleep").arg("600").stdout(holder.try_clone().unwrap()).spawn().unwrap();
+    drop(holder);
+    let is_kept = open().try_lock().is_err();
+    drop(duplicate);
+    let is_released = open().try_lock().is_ok();
+    child.kill().unwrap();
+    child.wait().unwrap();
+    assert!(is_kept && is_released, "{is_kept}, {is_released}");
+}
