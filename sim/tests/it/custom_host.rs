@@ -14,7 +14,7 @@ use lessor::{
     Command, Config, Error, Instant, LeaseId, LogIndex, MemberId, Proposal, Request, RequestError,
     Response, Role, Term, Ttl,
 };
-use lessor_sim::host::{Host, HostError, Seat, SimLog, Testbed};
+use lessor_sim::host::{Guarantees, Host, HostError, Seat, SimLog, Testbed};
 use lessor_sim::judge::Violation;
 use lessor_sim::record::report::{Report, Verdict};
 use lessor_sim::scenario::{PartName, Script};
@@ -181,6 +181,10 @@ impl Table {
 struct NoLog;
 
 impl Host for NoLog {
+    fn guarantees(&self) -> Guarantees {
+        Guarantees::default().without_durability()
+    }
+
     async fn run(&self, seat: Seat) -> Result<(), HostError> {
         let leases = Mutex::new(BTreeMap::new());
         seat.serve_with(move |request| {

@@ -177,7 +177,8 @@ async fn standalone_store_keeps_acknowledged_writes() {
         std::fs::write(&copy, store).unwrap();
         std::fs::write(group.journal(2), journal).unwrap();
         lessor_raft::leave_group(&copy, |store| store).unwrap();
-        let engine = lessor::open(&copy, lessor::Config::default()).await.unwrap();
+        let config = lessor::Config::default().with_lock_ttl(Duration::ZERO);
+        let engine = lessor::open(&copy, config).await.unwrap();
         assert!(engine.lookup(lease(id)).await.unwrap().is_some(), "{id} was acknowledged");
         engine.stop().await.unwrap();
     }

@@ -84,6 +84,7 @@ fn seeds(operation: u32) -> [u64; 2] {
 }
 
 #[tokio::test]
+#[ignore = "it takes minutes; `just release stores` runs it"]
 async fn creation_writes_and_compaction() {
     let mut operation = 0;
     let mut journal_writes = 0;
