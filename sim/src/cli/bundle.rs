@@ -69,6 +69,7 @@ pub(crate) fn run(tool: &Tool, args: &BundleArgs) -> u8 {
     let report = tool.testbed.run(&scenario, Job::Focus(&tool.testbed.run(&scenario, Job::Plain)));
     let explained = tool.testbed.run(&scenario, Job::Explain(&report));
     let about = About::of(tool, &report);
+    let leaves_stdout = named.as_ref().is_none_or(|(_, target)| target.leaves_stdout());
     let written = pack(&text, &report, &explained, &about).and_then(|bytes| match named {
         Some((path, target)) => target.write_bytes(&bytes).map(|()| path.to_owned()),
         None => {
@@ -78,7 +79,7 @@ pub(crate) fn run(tool: &Tool, args: &BundleArgs) -> u8 {
         }
     });
     let path = match written {
-        Ok(path) if path == Path::new("-") => return 0,
+        Ok(_) if !leaves_stdout => return 0,
         Ok(path) => path,
         Err(error) => {
             print_error(&error);

@@ -71,13 +71,10 @@ pub(crate) struct FuzzArgs {
 
 /// Runs a campaign, and returns the exit code.
 pub(crate) fn run(tool: &Tool, args: &FuzzArgs) -> u8 {
-    let (plan, target) = match (plan(tool, args), Target::open(args.json.as_deref())) {
-        (Ok(plan), Ok(target)) => (plan, target),
+    let targets = Target::open_all([args.json.as_deref(), args.html.as_deref()]);
+    let (plan, [target, html]) = match (plan(tool, args), targets) {
+        (Ok(plan), Ok(targets)) => (plan, targets),
         (Err(code), _) | (_, Err(code)) => return code,
-    };
-    let html = match Target::open(args.html.as_deref()) {
-        Ok(html) => html,
-        Err(code) => return code,
     };
     if !args.paths.is_empty() {
         return files::run(tool, args, plan, target, html).unwrap_or_else(|code| code);

@@ -1,5 +1,6 @@
 //! The destination of a result. It is checked before the work starts, and keeps its old contents until there is a result.
 
+use std::collections::BTreeSet;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read as _, Write as _};
 use std::path::{Path, PathBuf};
@@ -52,9 +53,25 @@ impl Target {
         named.map_or(Ok(Self::Nowhere), |path| Self::open_for(Kind::Report, path))
     }
 
+    /// Checks the destinations of one command's reports, which must be different files.
+    pub(crate) fn open_all<const N: usize>(named: [Option<&Path>; N]) -> Result<[Self; N], u8> {
+        let targets: Vec<_> = named.into_iter().map(Self::open).collect::<Result<_, _>>()?;
+        let mut files = BTreeSet::new();
+        for target in &targets {
+            if let Self::File(path) = target
+                && !files.insert(resolved(path))
+            {
+                let path = path.display();
+                print_error(&format!("{path}: two options name this file; give each its own"));
+                return Err(BAD_INPUT);
+            }
+        }
+        Ok(targets.try_into().expect("each name has given one"))
+    }
+
     /// Checks a destination that the user has named, and creates its directory.
     pub(crate) fn open_for(kind: Kind, path: &Path) -> Result<Self, u8> {
-        if path == Path::new("-") {
+        if ["-", "/dev/stdout", "/dev/fd/1"].iter().any(|it| path == Path::new(it)) {
             return Ok(Self::Stdout);
         }
         let opened = match Kind::of(path) {
@@ -70,16 +87,16 @@ impl Target {
     }
 
     fn open_path(path: &Path) -> io::Result<Self> {
-        if path.exists() {
-            let file = OpenOptions::new().append(true).open(path)?;
-            // A shell may have redirected these to a regular file.
-            let is_descriptor =
-                ["/dev/stdout", "/dev/stderr", "/dev/fd"].iter().any(|it| path.starts_with(it));
-            if is_descriptor || !path.is_file() {
-                return Ok(Self::Stream(path.to_owned(), file));
-            }
+        if !path.exists() {
+            return file::temporary_beside(path).map(|_| Self::File(path.to_owned()));
         }
-        file::temporary_beside(path).map(|_| Self::File(path.to_owned()))
+        let file = OpenOptions::new().append(true).open(path)?;
+        // A shell may have redirected these to a regular file.
+        let is_descriptor = ["/dev/stderr", "/dev/fd"].iter().any(|it| path.starts_with(it));
+        if is_descriptor || !path.is_file() {
+            return Ok(Self::Stream(path.to_owned(), file));
+        }
+        Ok(Self::File(path.to_owned()))
     }
 
     /// Whether standard output is free for the human-readable text.
@@ -113,4 +130,11 @@ impl Target {
         };
         written.map_err(|error| format!("{}: cannot write the result: {error}", path.display()))
     }
+}
+
+/// The path without links, of a file whose directory exists.
+fn resolved(path: &Path) -> Option<PathBuf> {
+    let path = std::path::absolute(path).ok()?;
+    let of_new = || Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?));
+    path.canonicalize().ok().or_else(of_new)
 }

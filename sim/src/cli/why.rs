@@ -55,12 +55,8 @@ pub(crate) fn run(tool: &Tool, args: &WhyArgs) -> u8 {
         Ok(scenario) => scenario.with_seed(args.seed.unwrap_or(scenario.seed)).drawn(),
         Err(code) => return code,
     };
-    let target = match Target::open(args.json.as_deref()) {
-        Ok(target) => target,
-        Err(code) => return code,
-    };
-    let html = match Target::open(args.html.as_deref()) {
-        Ok(html) => html,
+    let [target, html] = match Target::open_all([args.json.as_deref(), args.html.as_deref()]) {
+        Ok(targets) => targets,
         Err(code) => return code,
     };
     let interrupt = Interrupt::listen("stopping with the points measured so far");

@@ -1,4 +1,5 @@
-//! The one way in which the simulator writes a file: a reader sees the old contents or the new ones, never a part.
+//! The one way in which the simulator writes a file: a reader sees the old contents or the new ones, never a part,
+//! wherever a rename is allowed.
 
 use std::fs::{self, Permissions};
 use std::io::{self, Write as _};
@@ -9,6 +10,15 @@ use tempfile::NamedTempFile;
 
 /// Creates or replaces a file, and creates its directory.
 pub(crate) fn replace(path: &Path, contents: &[u8]) -> io::Result<()> {
+    use io::ErrorKind::{PermissionDenied, ReadOnlyFilesystem, ResourceBusy};
+    rename_over(path, contents).or_else(|error| {
+        // The file is a mount point, or its directory is read-only.
+        let is_pinned = matches!(error.kind(), PermissionDenied | ReadOnlyFilesystem | ResourceBusy);
+        if is_pinned && path.is_file() { fs::write(path, contents) } else { Err(error) }
+    })
+}
+
+fn rename_over(path: &Path, contents: &[u8]) -> io::Result<()> {
     // A symbolic link keeps pointing to the result.
     let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
     let mut file = temporary_beside(&path)?;
