@@ -61,7 +61,7 @@ pub use self::process::{
 #[cfg(feature = "process")]
 pub use self::socket::{Attempt, Backlog};
 #[cfg(feature = "process")]
-pub use self::sys::{can_fix_addresses, fix_addresses};
+pub use self::sys::{can_fix_addresses, fix_addresses, is_ignored};
 pub use self::watch::{FileCall, Run, Watch, Watcher, unwatched, watch};
 #[cfg(feature = "process")]
 pub use self::wire::{Options, Wire};

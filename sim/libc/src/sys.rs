@@ -52,6 +52,17 @@ pub fn fix_addresses(command: &mut Command) {
     }
 }
 
+/// Whether this process ignores a signal.
+#[must_use]
+pub fn is_ignored(signal: c_int) -> bool {
+    let mut action = MaybeUninit::<libc::sigaction>::uninit();
+    // SAFETY: without a new action the call changes nothing, and it fills the buffer if it succeeds.
+    unsafe {
+        libc::sigaction(signal, std::ptr::null(), action.as_mut_ptr()) == 0
+            && action.assume_init().sa_sigaction == libc::SIG_IGN
+    }
+}
+
 /// Whether the system allows [`fix_addresses`] to turn the randomisation off. Docker's default seccomp profile does not.
 #[must_use]
 pub fn can_fix_addresses() -> bool {

@@ -15,16 +15,27 @@ pub(crate) fn within<T>(
     let start = Instant::now();
     let expired = || interrupted.load(Ordering::Relaxed) || start.elapsed() >= limit;
     let cancelled = &Arc::new(AtomicBool::new(expired()));
+    watched(|| work(cancelled), expired, || cancelled.store(true, Ordering::Relaxed))
+}
+
+/// Runs `work`. Meanwhile another thread calls `cancel` once `is_over` holds, which must make `work` return.
+pub(super) fn watched<T>(
+    work: impl FnOnce() -> T,
+    is_over: impl Fn() -> bool + Send,
+    cancel: impl FnOnce() + Send,
+) -> T {
     std::thread::scope(|scope| {
         // Dropping the sender ends the watchdog, also if `work` panics.
         let (_running, ended) = channel::<()>();
         scope.spawn(move || {
-            while !expired() && ended.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout)
-            {
+            while !is_over() {
+                if ended.recv_timeout(POLL_INTERVAL) != Err(RecvTimeoutError::Timeout) {
+                    return;
+                }
             }
-            cancelled.store(true, Ordering::Relaxed);
+            cancel();
         });
-        work(cancelled)
+        work()
     })
 }
 

@@ -46,7 +46,7 @@ pub(crate) struct FuzzArgs {
     /// How many seeds to replay at a time [default: one per core]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     jobs: Option<u16>,
-    /// Starts no new seed after this time, such as 90, 1.5s, 10m or 2h
+    /// Ends after this time, such as 90, 1.5s, 10m or 2h
     #[arg(long, value_name = "TIME", value_parser = time)]
     time: Option<Duration>,
     /// Replays only every N-th seed, starting with the I-th, counted from 1
@@ -79,7 +79,7 @@ pub(crate) fn run(tool: &Tool, args: &FuzzArgs) -> u8 {
     if !args.paths.is_empty() {
         return files::run(tool, args, plan, target, html).unwrap_or_else(|code| code);
     }
-    let interrupt = Interrupt::listen("waiting for the seeds in progress");
+    let interrupt = Interrupt::listen("cancelling the seeds in progress");
     print_error(&describe(&plan));
     let machine = try_machine().err();
     if let Some(what) = &machine {

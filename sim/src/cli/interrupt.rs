@@ -1,4 +1,4 @@
-//! Ctrl-C and SIGTERM stop the work at the next safe point. A second Ctrl-C ends the process.
+//! Ctrl-C, SIGTERM and SIGHUP stop the work at the next safe point. A second Ctrl-C ends the process.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,6 +25,11 @@ impl Interrupt {
         let handler = interrupt.clone();
         // Without a handler a signal just ends the process.
         let Ok(mut signals) = Signals::new([SIGINT, SIGTERM]) else { return interrupt };
+        // `nohup` ignores SIGHUP, which a handler would undo.
+        #[cfg(target_os = "linux")]
+        if !lessor_sim_libc::is_ignored(signal_hook::consts::SIGHUP) {
+            let _ = signals.add_signal(signal_hook::consts::SIGHUP);
+        }
         std::thread::spawn(move || {
             for signal in &mut signals {
                 if !handler.requested.swap(true, Ordering::Relaxed) {

@@ -42,8 +42,7 @@ impl<'a> Failures<'a> {
     /// Saves the first few failures of each kind, and returns a message for the very first.
     pub(super) fn add(&self, outcome: &Outcome, scenario: &Script) -> Option<String> {
         let Outcome { seed, fingerprint, .. } = outcome;
-        // A missed expectation is one sample of the answer, which the summary gives.
-        if fingerprint.is_empty() || fingerprint == EXPECTATION {
+        if fingerprint.is_empty() {
             return None;
         }
         let mut state = self.state();
@@ -51,7 +50,7 @@ impl<'a> Failures<'a> {
         let number =
             *state.counts.entry(fingerprint.clone()).and_modify(|it| *it += 1).or_insert(1);
         drop(state);
-        if number <= KEPT {
+        if number <= kept(fingerprint) {
             self.save(outcome);
         }
         (number == 1).then(|| {
@@ -181,7 +180,7 @@ impl<'a> Failures<'a> {
     }
 }
 
-/// How many of the shortest failures with this fingerprint are saved.
+/// How many of the first failures with this fingerprint are saved, and how many of the shortest.
 pub(super) fn kept(fingerprint: &str) -> usize {
     if fingerprint == EXPECTATION { 1 } else { KEPT }
 }

@@ -32,7 +32,7 @@ pub(super) fn run(
         print_error(&format!("no file can run on this log\n{}", skipped(&campaign).trim_end()));
         return Err(NOTHING_RAN);
     }
-    let interrupt = Interrupt::listen("waiting for the seeds in progress");
+    let interrupt = Interrupt::listen("cancelling the seeds in progress");
     print_error(&format!("{}: {}", count(scripts.len(), "file", "files"), describe(&plan)));
     let files = u32::try_from(scripts.len()).unwrap_or(u32::MAX);
     plan.time = plan.time.map(|time| time / files);
