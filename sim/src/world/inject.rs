@@ -298,7 +298,7 @@ impl World {
         members.map(|member| self.situation(member)).collect()
     }
 
-    fn situation(&self, member: MemberId) -> Situation {
+    pub(super) fn situation(&self, member: MemberId) -> Situation {
         let process = self.machines.process(member);
         let doing = match process.state() {
             ProcessState::Down | ProcessState::Gone => return Situation::Down,

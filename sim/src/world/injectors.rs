@@ -8,6 +8,7 @@ use super::inject::IDLE_DISK;
 use super::parts::agenda::Due;
 use super::{ClientTask, HostAction, World};
 use crate::fault::{Context, EditStore, Effect, Flap, Injector, Load, Registry, Retry, Trigger};
+use crate::judge::Kind;
 use crate::scenario::operation::{Activity, Operation, Procedure, Rebuild, Workload};
 use crate::scenario::{Fault, Impaired, Injection, Instruction, Span};
 
@@ -90,7 +91,11 @@ impl World {
             started = self.apply_fault(step, member, fault);
         }
         if self.record_start(step, member, fault.span(), started) {
-            kind.impairs().into_iter().for_each(|impaired| self.impair_at(member, impaired));
+            // The others reach a member only through primitive faults.
+            let Some(impaired) = kind.impairs() else { return };
+            self.check(None, Kind::Ordered { step, fault });
+            self.check(None, Kind::Struck { fault, members: &[self.situation(member)] });
+            self.impair_at(member, impaired);
         }
     }
 
