@@ -249,7 +249,10 @@ impl World {
         self.emit(Some(member), Kind::Answered { call, by, request, sent, elsewhere, answer });
         match caller {
             Caller::Step(step) => {
-                if self.steps.handle_response(step, member, answer) {
+                let oracle = self.observers.oracle();
+                let began = self.faults.outcomes.get(step).map_or(sent, |it| it.began);
+                let entries = || oracle.parts.follows_log().then(|| oracle.entries_of(request, began));
+                if self.steps.handle_response(step, member, answer, entries) {
                     self.agenda.plan(self.now() + lessee::PAUSE, Due::Retry(step));
                 } else if let Some(next) = next_page(request, answer) {
                     self.send_request(caller, Some(member), next, false);

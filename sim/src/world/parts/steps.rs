@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use lessor::{LeaseId, MemberId, Request, RequestError, Response};
+use lessor::{LeaseId, LogIndex, MemberId, Request, RequestError, Response};
 
 use super::calls::Origin;
 use crate::env::lessee::{self, Whom};
@@ -31,6 +31,8 @@ pub(crate) struct Steps {
     retries_by_default: bool,
     /// When the requests got their final responses, and the downtimes end.
     ends: BTreeMap<usize, Duration>,
+    /// The entries that are known to be those of a step's request.
+    owned: BTreeSet<LogIndex>,
 }
 
 struct Retry {
@@ -67,6 +69,7 @@ impl Steps {
             retries: BTreeMap::new(),
             retries_by_default: scenario.retries,
             ends: BTreeMap::new(),
+            owned: BTreeSet::new(),
         }
     }
 
@@ -203,15 +206,26 @@ impl Steps {
         self.retries.get(&step).map_or(Whom::Leader, |retry| retry.target)
     }
 
-    /// Returns whether the step sends its request again.
+    /// Returns whether the step sends its request again. `entries` lists those that an earlier attempt may have
+    /// committed, or `None` if the log cannot be observed.
     pub(crate) fn handle_response(
         &mut self,
         step: usize,
         member: MemberId,
         response: &Result<Response, RequestError>,
+        entries: impl FnOnce() -> Option<Vec<LogIndex>>,
     ) -> bool {
         let is_served = matches!(response, Ok(_) | Err(RequestError::Refused(_)));
-        let wants_more = self.record_answer(step, AnswerKind::of(response));
+        if let Ok(Response::Granted { index, .. } | Response::Applied { index }) = response {
+            self.owned.insert(*index);
+        }
+        let mut answer = AnswerKind::of(response);
+        if self.may_follow_own_success(step, answer)
+            && entries().is_none_or(|all| all.into_iter().any(|it| self.owned.insert(it)))
+        {
+            answer = AnswerKind::Ok;
+        }
+        let wants_more = self.record_answer(step, answer);
         let Some(retry) = self.retries.get_mut(&step) else { return false };
         retry.target = retry.rotation.handle_response(member, response);
         wants_more && !is_served
@@ -226,21 +240,25 @@ impl Steps {
         self.record_answer(step, AnswerKind::Unknown)
     }
 
-    /// Returns false if the step stops at this answer, because it expects it.
-    fn record_answer(&mut self, step: usize, mut answer: AnswerKind) -> bool {
+    /// Whether a step that expects `ok` has the answer that its retry would get, had an earlier attempt been applied.
+    fn may_follow_own_success(&self, step: usize, answer: AnswerKind) -> bool {
         let Instruction::Request { request, expected, .. } = &self.all[step].action else {
             no_request()
         };
-        let retry = self.retries.get_mut(&step).filter(|_| self.retries_by_default);
-        if let Some(retry) = retry {
-            let follows_own_success = matches!(
-                (request, answer),
-                (Request::Grant { .. }, AnswerKind::Exists)
-                    | (Request::Revoke { .. }, AnswerKind::NotFound)
-            );
-            if retry.is_in_doubt && follows_own_success && *expected == Some(AnswerKind::Ok) {
-                answer = AnswerKind::Ok;
-            }
+        let is_repeat = matches!(
+            (request, answer),
+            (Request::Grant { .. }, AnswerKind::Exists)
+                | (Request::Revoke { .. }, AnswerKind::NotFound)
+        );
+        is_repeat
+            && *expected == Some(AnswerKind::Ok)
+            && self.retries.get(&step).is_some_and(|retry| retry.is_in_doubt)
+    }
+
+    /// Returns false if the step stops at this answer, because it expects it.
+    fn record_answer(&mut self, step: usize, answer: AnswerKind) -> bool {
+        let Instruction::Request { expected, .. } = &self.all[step].action else { no_request() };
+        if let Some(retry) = self.retries.get_mut(&step).filter(|_| self.retries_by_default) {
             retry.is_in_doubt |= answer == AnswerKind::Unknown;
         }
         self.answers.insert(step, answer);
