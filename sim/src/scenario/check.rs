@@ -104,7 +104,10 @@ pub(super) fn parse_with(
     let mut document = document;
     let ranges = ranges::substitute(document.get_mut(), &line, choose).map_err(diagnostic)?;
     upgrade::upgrade(document.get_mut(), found, &defaults);
-    let omitted = Omitted::find(document.get_mut(), environment.members).map_err(diagnostic)?;
+    let omitted = Omitted::find(document.get_mut(), environment.members, &mut |copies| {
+        ranges::redraw(copies, &ranges, choose);
+    });
+    let omitted = omitted.map_err(diagnostic)?;
     let extracted = notation::extract(document.get_mut()).map_err(diagnostic)?;
     let file = File::deserialize(toml::Deserializer::from(document)).map_err(syntax)?;
     let ending_line =

@@ -52,15 +52,15 @@ pub(super) enum CheckTime {
 }
 
 impl Omitted {
-    /// Leaves values of a wrong type in place, for serde to report.
-    pub(super) fn find(document: &mut DeTable<'_>, members: u8) -> Result<Self, Diagnostic> {
+    /// Leaves values of a wrong type in place, for serde to report. `redraw` prepares a further round of a step.
+    pub(super) fn find(document: &mut DeTable<'_>, members: u8, redraw: &mut dyn FnMut(&mut [Value<'_>])) -> Result<Self, Diagnostic> {
         let mut omitted = Self::default();
         omitted.of_cluster(document, members);
         repeat_for_all(document);
         if let Some(DeValue::Array(steps)) = document.get_mut("step").map(Spanned::get_mut) {
-            let written = Vec::from_iter(std::mem::replace(steps, DeArray::new()));
-            for copies in written.chunk_by(|one, next| one.span() == next.span()) {
-                omitted.add_rounds(copies, steps)?;
+            let mut written = Vec::from_iter(std::mem::replace(steps, DeArray::new()));
+            for copies in written.chunk_by_mut(|one, next| one.span() == next.span()) {
+                omitted.add_rounds(copies, steps, redraw)?;
             }
         }
         for herd in tables(document, "herd") {
@@ -119,21 +119,26 @@ impl Omitted {
     /// Appends each round of one step of the file. `copies` has that step once for each member that it hits.
     fn add_rounds<'i>(
         &mut self,
-        copies: &[Value<'i>],
+        copies: &mut [Value<'i>],
         steps: &mut DeArray<'i>,
+        redraw: &mut dyn FnMut(&mut [Value<'_>]),
     ) -> Result<(), Diagnostic> {
         // A fault has the same name, and is a table.
         let repeat = copies[0].get_ref().get("repeat").filter(|it| !it.get_ref().is_table());
         let rounds = repeat.map_or(Ok(1), |it| rounds(it, steps.len(), copies.len()))?;
+        let repeat = repeat.map(Spanned::span);
         let first = self.steps.len();
         for round in 0..rounds {
+            if round > 0 {
+                redraw(copies);
+            }
             for (number, mut copy) in copies.iter().cloned().enumerate() {
                 if let Some(step) = as_table(&mut copy) {
                     let mut start = self.of_start(step)?;
-                    if let Some(repeat) = repeat {
+                    if let Some(repeat) = &repeat {
                         if start == Some(Start::Fixed) {
                             let message = "`repeat` needs a time that counts from the previous round; write at = \"+5s\", or no `at`";
-                            return Err(diagnostic(repeat.span(), message));
+                            return Err(diagnostic(repeat.clone(), message));
                         }
                         step.remove("repeat");
                     }

@@ -1,6 +1,7 @@
 //! Durations that the seed draws. A script with ranges holds their lower ends, and keeps its text. A seed puts its
 //! values into that text's document, and parses it again, so that whatever follows from a duration follows the draw.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
@@ -39,12 +40,22 @@ pub(crate) struct Range {
     pub(crate) most: Duration,
     /// Whether it is an `at` that counts from the previous step.
     pub(crate) is_gap: bool,
+    /// Whether its ends are negative.
+    is_back: bool,
+    /// Where its value begins in the text.
+    offset: usize,
 }
 
 impl Range {
     /// A range that the defaults draw from.
     pub(super) fn unnamed(least: Duration, most: Duration) -> Self {
-        Self { key: String::new(), label: String::new(), least, most, is_gap: false }
+        Self { key: String::new(), label: String::new(), least, most, is_gap: false, is_back: false, offset: 0 }
+    }
+
+    fn value<'i>(&self, drawn: Duration) -> DeValue<'i> {
+        let sign = if self.is_gap { "+" } else { "" };
+        let signed = Signed { span: Span(drawn), back: self.is_back };
+        DeValue::String(format!("{sign}{signed}").into())
     }
 }
 
@@ -239,13 +250,34 @@ pub(super) fn substitute(
             return Err(diagnostic(value.span(), message));
         };
         let label = format!("`{key}` of {place}{}", if back { ", backwards" } else { "" });
-        let range = Range { key: key.to_owned(), label, least, most, is_gap };
-        let span = Span(if least < most { choose(&range) } else { least });
-        let sign = if is_gap { "+" } else { "" };
-        *value.get_mut() = DeValue::String(format!("{sign}{}", Signed { span, back }).into());
+        let offset = value.span().start;
+        let range = Range { key: key.to_owned(), label, least, most, is_gap, is_back: back, offset };
+        *value.get_mut() = range.value(if least < most { choose(&range) } else { least });
         ranges.extend((least < most).then_some(range));
     }
     Ok(ranges)
+}
+
+/// Draws the ranges of one step again, for a further round. The step's `copies` share their draws.
+pub(super) fn redraw(
+    copies: &mut [Value<'_>],
+    ranges: &[Range],
+    choose: &mut dyn FnMut(&Range) -> Duration,
+) {
+    let mut drawn = BTreeMap::new();
+    let mut values = Vec::from_iter(copies);
+    while let Some(value) = values.pop() {
+        let offset = value.span().start;
+        if let Some(range) = ranges.iter().find(|it| it.offset == offset) {
+            *value.get_mut() = range.value(*drawn.entry(offset).or_insert_with(|| choose(range)));
+            continue;
+        }
+        match value.get_mut() {
+            DeValue::Table(table) => values.extend(table.iter_mut().map(|(_, field)| field)),
+            DeValue::Array(array) => values.extend(array.iter_mut()),
+            DeValue::String(_) | DeValue::Integer(_) | DeValue::Float(_) | DeValue::Boolean(_) | DeValue::Datetime(_) => {}
+        }
+    }
 }
 
 /// Calls `found` with each string at or below `value` that is meant as a range, and with its key.
