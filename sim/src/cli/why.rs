@@ -15,6 +15,7 @@ use crate::campaign::why::{Curve, LATE, Moment, decisive, measure};
 use crate::host::Job;
 use crate::model::text;
 use crate::record::evidence::Evidence;
+use crate::record::fulfilment::Actual;
 use crate::record::picture::timeline;
 use crate::record::report::Report;
 use crate::record::trace::Line;
@@ -192,7 +193,7 @@ fn describe(
     if !is_direct && !lines.is_empty() {
         text.push_str(match decided {
             Some(_) => "a draw at that moment, such as that of a timeout, leads to:\n",
-            None => "the last events before the failure:\n",
+            None => "the events that lead to the failure:\n",
         });
     }
     for line in lines {
@@ -206,11 +207,15 @@ fn nanos(moment: Moment) -> u64 {
     u64::try_from(moment.at.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// The first lines of the evidence after a deciding moment, or else its last ones.
+/// The first lines of the evidence after a deciding moment, or else from the expiry that an expectation has missed, or
+/// else its last ones.
 fn consequences(report: &Report, decided: Option<Duration>) -> Vec<Line> {
     let evidence = Vec::from_iter(Evidence::of(report).lines().cloned());
     let first = decided.and_then(|at| evidence.iter().position(|line| line.at > at));
-    let first = first.unwrap_or(evidence.len().saturating_sub(LINES));
+    let miss = report.trace.fulfilment.missed.first();
+    let has_expired = miss.is_some_and(|it| it.actual == Actual::Expired);
+    let expiry = || evidence.iter().rposition(|line| has_expired && line.kind == "expire");
+    let first = first.or_else(expiry).unwrap_or(evidence.len().saturating_sub(LINES));
     evidence.into_iter().skip(first).take(LINES).collect()
 }
 
@@ -250,7 +255,7 @@ const WIDTH: u32 = 40;
 pub(crate) const WHY_HELP: &str = "\
 It replays the run up to a point and continues it under up to 64 other seeds. The failure was decided where the
 failure rate rises most, if it rises by at least 25 points and to at least 50 %. It bisects to find that point.
-If no single moment decides, it sweeps the whole run, which is slower.
+If the rate changes, but no single moment decides, it sweeps the whole run, which is slower.
 
 Examples:
   cargo sim why 14
