@@ -72,11 +72,16 @@ impl Cluster {
     pub(super) async fn run(mut self) -> Self {
         let changed = self.shared.changed.clone();
         self.shared.world().advance();
+        let mut actions = 0_u64;
         while !self.shared.world().has_ended() && !self.shared.check_cancelled() {
             loop {
                 let action = self.shared.world().poll_action();
                 let Some(action) = action else { break };
                 self.act(action);
+                actions += 1;
+                if actions.is_multiple_of(PRUNE_INTERVAL) {
+                    madsim::runtime::Handle::current().metrics().num_tasks();
+                }
             }
             let pause = self.shared.world().arm_timer();
             tokio::select! {
@@ -462,3 +467,6 @@ async fn scheduled<T>(shared: &Shared, member: MemberId, task: impl Future<Outpu
 
 /// An aborted engine must exit within this time, since it waits for nothing but a CPU.
 const ABORT_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// madsim keeps each finished task until it is asked to count them, which the cluster does after so many actions.
+const PRUNE_INTERVAL: u64 = 1 << 16;

@@ -13,7 +13,8 @@ pub(crate) fn replace(path: &Path, contents: &[u8]) -> io::Result<()> {
     use io::ErrorKind::{PermissionDenied, ReadOnlyFilesystem, ResourceBusy};
     rename_over(path, contents).or_else(|error| {
         // The file is a mount point, or its directory is read-only.
-        let is_pinned = matches!(error.kind(), PermissionDenied | ReadOnlyFilesystem | ResourceBusy);
+        let is_pinned =
+            matches!(error.kind(), PermissionDenied | ReadOnlyFilesystem | ResourceBusy);
         if is_pinned && path.is_file() { fs::write(path, contents) } else { Err(error) }
     })
 }

@@ -53,7 +53,11 @@ pub(super) enum CheckTime {
 
 impl Omitted {
     /// Leaves values of a wrong type in place, for serde to report. `redraw` prepares a further round of a step.
-    pub(super) fn find(document: &mut DeTable<'_>, members: u8, redraw: &mut dyn FnMut(&mut [Value<'_>])) -> Result<Self, Diagnostic> {
+    pub(super) fn find(
+        document: &mut DeTable<'_>,
+        members: u8,
+        redraw: &mut dyn FnMut(&mut [Value<'_>]),
+    ) -> Result<Self, Diagnostic> {
         let mut omitted = Self::default();
         omitted.of_cluster(document, members);
         repeat_for_all(document);

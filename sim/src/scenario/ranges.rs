@@ -49,7 +49,15 @@ pub(crate) struct Range {
 impl Range {
     /// A range that the defaults draw from.
     pub(super) fn unnamed(least: Duration, most: Duration) -> Self {
-        Self { key: String::new(), label: String::new(), least, most, is_gap: false, is_back: false, offset: 0 }
+        Self {
+            key: String::new(),
+            label: String::new(),
+            least,
+            most,
+            is_gap: false,
+            is_back: false,
+            offset: 0,
+        }
     }
 
     fn value<'i>(&self, drawn: Duration) -> DeValue<'i> {
@@ -251,7 +259,8 @@ pub(super) fn substitute(
         };
         let label = format!("`{key}` of {place}{}", if back { ", backwards" } else { "" });
         let offset = value.span().start;
-        let range = Range { key: key.to_owned(), label, least, most, is_gap, is_back: back, offset };
+        let range =
+            Range { key: key.to_owned(), label, least, most, is_gap, is_back: back, offset };
         *value.get_mut() = range.value(if least < most { choose(&range) } else { least });
         ranges.extend((least < most).then_some(range));
     }
@@ -275,7 +284,11 @@ pub(super) fn redraw(
         match value.get_mut() {
             DeValue::Table(table) => values.extend(table.iter_mut().map(|(_, field)| field)),
             DeValue::Array(array) => values.extend(array.iter_mut()),
-            DeValue::String(_) | DeValue::Integer(_) | DeValue::Float(_) | DeValue::Boolean(_) | DeValue::Datetime(_) => {}
+            DeValue::String(_)
+            | DeValue::Integer(_)
+            | DeValue::Float(_)
+            | DeValue::Boolean(_)
+            | DeValue::Datetime(_) => {}
         }
     }
 }

@@ -2,23 +2,29 @@
 
 use std::time::Duration;
 
+use lessor::Request;
+
 use super::operation::Workload;
-use super::{Fault, Policy, Script, ScriptStep};
+use super::{Fault, Instruction, PartName, Policy, Script, ScriptStep};
 
 /// The most work of one run. The unit is a renew.
 const BUDGET: f64 = 1e8;
-/// The work for a lease or an item, which each member keeps in memory.
+/// The work for a lease or an item, which each member of the default cluster keeps in memory.
 const STORED: f64 = 25.0;
 /// A key of this length costs as much as another item.
 const KEY_BYTES: f64 = 256.0;
 const CHECKPOINT: f64 = 10.0;
 const NEW_STORE: f64 = 1_000.0;
+/// How often a client tries a cluster that is down.
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Refuses a scenario whose most laborious draw exceeds the budget. The error names the largest part.
 pub(crate) fn check(lowest: &Script) -> Result<(), String> {
     let highest = lowest.highest();
     let min_ttl = lowest.config.slowest().min_ttl.as_duration();
     let interval = lowest.config.all.checkpoint_interval;
+    let stored = STORED * f64::from(lowest.members.max(3)) / 3.0;
+    let retries = rounds(outage(highest), RETRY_INTERVAL);
     let herds = lowest.herds.iter().zip(&highest.herds).map(|(herd, longest)| {
         let name_bytes = u32::try_from(herd.name.len()).unwrap_or(u32::MAX);
         let items = f64::from(herd.items) * (1.0 + f64::from(name_bytes) / KEY_BYTES);
@@ -30,7 +36,9 @@ pub(crate) fn check(lowest: &Script) -> Result<(), String> {
         let is_checkpointed =
             ttl > interval && (!herd.renews() || longest.renew_interval(min_ttl) > interval);
         let checkpoints = if is_checkpointed { rounds(life, interval) } else { 0.0 };
-        let of_lease = STORED * (1.0 + items) + renews * (1.0 + writes) + CHECKPOINT * checkpoints;
+        let retries = if herd.renews() { retries } else { 0.0 };
+        let of_lease =
+            stored * (1.0 + items) + renews * (1.0 + writes) + retries + CHECKPOINT * checkpoints;
         let work = f64::from(herd.leases) * of_lease;
         (work, format!("the `leases`, `items` or renews of {}", herd.name.escape_debug()))
     });
@@ -39,10 +47,26 @@ pub(crate) fn check(lowest: &Script) -> Result<(), String> {
         let left = highest.duration.saturating_sub(step.at);
         let longest = step.position.and(latest.get(&step.position).copied()).unwrap_or(step);
         let time = longest.length().map_or(left, |length| length.min(left));
+        if let Instruction::Request {
+            request: Request::Grant { ttl, .. } | Request::GrantOnce { ttl, .. },
+            ..
+        } = longest.action
+        {
+            let checkpoints = rounds(time.min(ttl.as_duration()), interval).floor();
+            return Some((
+                CHECKPOINT * checkpoints,
+                format!("the checkpoints of the lease in line {}", step.line),
+            ));
+        }
         let work = of_step(step, time)?;
         Some((work, format!("the rounds of `{}` in line {}", step.action.name(), step.line)))
     });
-    let parts = Vec::from_iter(herds.chain(steps));
+    let heartbeats = (lowest.log_name == PartName::RAFT).then(|| {
+        let tick = lowest.election_timeout() / lowest.deployment.election_ticks;
+        let work = f64::from(lowest.members) * rounds(highest.duration, tick);
+        (work, "the heartbeats, by a longer `election_timeout`".to_owned())
+    });
+    let parts = Vec::from_iter(herds.chain(steps).chain(heartbeats));
     let total: f64 = parts.iter().map(|(work, _)| work).sum();
     match parts.into_iter().max_by(|one, other| one.0.total_cmp(&other.0)) {
         Some((_, largest)) if total > BUDGET => Err(format!(
@@ -51,6 +75,29 @@ pub(crate) fn check(lowest: &Script) -> Result<(), String> {
         )),
         _ => Ok(()),
     }
+}
+
+/// For how long the steps keep so many processes down that the others are no majority.
+fn outage(scenario: &Script) -> Duration {
+    let end = scenario.ending.as_ref().map_or(scenario.duration, |ending| ending.at);
+    let mut changes = vec![(end, 0)];
+    for step in &scenario.steps {
+        if let Some(Fault::Crash(_) | Fault::Kill { .. } | Fault::Stop { .. }) = step.action.fault()
+        {
+            changes.push((step.at, 1));
+            changes.extend(step.length().map(|length| (step.at.saturating_add(length), -1)));
+        } else if let Some(Fault::Restart { .. }) = step.action.fault() {
+            changes.push((step.at, -1));
+        }
+    }
+    changes.retain(|(at, _)| *at <= end);
+    changes.sort_unstable();
+    let mut down = 0;
+    let periods = changes.windows(2).filter(|pair| {
+        down += pair[0].1;
+        2 * down >= i32::from(scenario.members)
+    });
+    periods.map(|pair| pair[1].0 - pair[0].0).sum()
 }
 
 /// The work of a step that acts again and again, for at most this time.

@@ -251,7 +251,8 @@ impl World {
             Caller::Step(step) => {
                 let oracle = self.observers.oracle();
                 let began = self.faults.outcomes.get(step).map_or(sent, |it| it.began);
-                let entries = || oracle.parts.follows_log().then(|| oracle.entries_of(request, began));
+                let entries =
+                    || oracle.parts.follows_log().then(|| oracle.entries_of(request, began));
                 if self.steps.handle_response(step, member, answer, entries) {
                     self.agenda.plan(self.now() + lessee::PAUSE, Due::Retry(step));
                 } else if let Some(next) = next_page(request, answer) {

@@ -224,6 +224,10 @@ fn work_past_the_budget_is_refused() {
         "herd = [{ leases = 1000000, ttl = '1d' }]",
         "step = [{ create-at-once = { engines = 2, count = 4000000000 } }]",
         "duration = '30d'\nherd = [{ leases = 1, ttl = '10s', renew_every = '1ms..1h' }]",
+        "config.checkpoint_interval = '1ms'\nstep = [{ grant = { ttl = '1d' } }]",
+        "duration = '30d'\nlog.election_timeout = '100ms'",
+        "herd = [{ leases = 1000, ttl = '1d', client = 'etcd' }]\nstep = [{ kill = { member = 'all' } }]",
+        "members = 7\nherd = [{ leases = 38, ttl = '10s', items = 100000 }]",
         "duration = '30d'\nstep = [{ flap = { member = 1, down = '1ms', up = '1ms' } }]",
     ] {
         let here = Directory::with(&[("x.toml", &file(body))]);
@@ -234,5 +238,8 @@ fn work_past_the_budget_is_refused() {
     let load = |body| Testbed::new().validate(&Script::from_toml("x", &file(body)).unwrap());
     load("herd = [{ leases = 1000000, ttl = '30s', client = 'etcd' }]").unwrap();
     load("herd = [{ leases = 1000, ttl = '1d', client = 'etcd' }]").unwrap();
+    load("herd = [{ leases = 1000, ttl = '1d', client = 'etcd' }]\nstep = [{ kill = { member = 1 } }]").unwrap();
+    load("herd = [{ leases = 38, ttl = '10s', items = 100000 }]").unwrap();
+    load("step = [{ grant = { ttl = '1d' } }]").unwrap();
     load("duration = '30d'\nherd = [{ leases = 1, ttl = '10s', renew_every = '3s' }]").unwrap();
 }

@@ -47,6 +47,9 @@ impl ExpiredLeases {
             Kind::Output(Output::Waits(ticket)) => {
                 self.expired.extend(self.renews.remove(&(event.member, *ticket)));
             }
+            Kind::Output(Output::Answer { ticket, .. }) => {
+                self.renews.remove(&(event.member, *ticket));
+            }
             _ => {}
         }
     }
