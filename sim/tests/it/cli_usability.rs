@@ -308,7 +308,7 @@ fn second_ctrl_c_exits_immediately() {
     until("lessor-sim: replaying 1 scenario");
     interrupt();
     let printed = until("lessor-sim: interrupted: ");
-    assert!(printed.contains("waiting for the replays in progress"), "{printed}");
+    assert!(printed.contains("cancelling the replays in progress"), "{printed}");
     assert!(printed.ends_with("; press Ctrl-C again to stop now"), "{printed}");
     interrupt();
     assert_eq!(child.wait().expect("it can be waited for").code(), Some(130));

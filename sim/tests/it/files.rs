@@ -94,25 +94,86 @@ fn full_disk_keeps_the_old_result_and_the_verdict() {
     assert_eq!(names(&here, "."), ["old.json", "old.zip", "q.toml"]);
 }
 
+/// One seed of this takes many minutes.
+const LONG: &str = "schema = 11\nduration = '30d'\n";
+
+/// Starts a command behind `prefix`, and sends it the signals once it has printed `cue`. Returns its exit code.
+fn signalled(
+    here: &Directory,
+    prefix: &str,
+    arguments: &str,
+    cue: &str,
+    signals: &[&str],
+) -> Option<i32> {
+    let mut child = Command::new("sh")
+        .args([
+            "-c",
+            &format!("exec {prefix} \"$0\" {arguments}"),
+            env!("CARGO_BIN_EXE_lessor-sim"),
+        ])
+        .current_dir(here.path())
+        .stdout(Stdio::null())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut lines = BufReader::new(child.stderr.take().unwrap()).lines();
+    lines.find(|line| line.as_ref().unwrap().contains(cue)).unwrap().unwrap();
+    let script = String::from_iter(signals.iter().map(|it| format!("kill -{it} {};", child.id())));
+    Command::new("sh").args(["-c", &script]).status().unwrap();
+    lines.for_each(drop);
+    child.wait().unwrap().code()
+}
+
 #[test]
-fn sigterm_acts_as_ctrl_c_and_sigkill_leaves_no_file() {
-    for (signal, code, files) in [("TERM", Some(130), 2), ("KILL", None, 1)] {
-        let here = Directory::with(&[("q.toml", CLEAN)]);
-        let mut child = Command::new(env!("CARGO_BIN_EXE_lessor-sim"))
-            .args(["fuzz", "q.toml", "--time", "1h", "--jobs", "1", "--json", "out.json"])
-            .current_dir(here.path())
-            .stdout(Stdio::null())
-            .stderr(Stdio::piped())
-            .spawn()
-            .unwrap();
-        let mut lines = BufReader::new(child.stderr.take().unwrap()).lines();
-        lines.find(|line| line.as_ref().unwrap().contains("replaying")).unwrap().unwrap();
-        let script = format!("kill -{signal} {0}; kill -{signal} {0}", child.id());
-        Command::new("sh").args(["-c", &script]).status().unwrap();
-        lines.for_each(drop);
-        assert_eq!(child.wait().unwrap().code(), code);
-        assert_eq!(names(&here, ".").len(), files, "{signal}");
+fn signal_cancels_a_long_seed_and_sigkill_leaves_no_file() {
+    let hangup = cfg!(target_os = "linux").then_some(("HUP", Some(130), 2));
+    for (signal, code, files) in
+        [("TERM", Some(130), 2), ("KILL", None, 1)].into_iter().chain(hangup)
+    {
+        for command in ["fuzz", "run"] {
+            let here = Directory::with(&[("q.toml", LONG)]);
+            let arguments = format!("{command} q.toml --jobs 1 --json out.json");
+            // The tests themselves may run under `nohup`.
+            let prefix = if signal == "HUP" { "env --default-signal=HUP" } else { "" };
+            assert_eq!(signalled(&here, prefix, &arguments, "replaying", &[signal; 2]), code);
+            assert_eq!(names(&here, ".").len(), files, "{command}, {signal}");
+        }
     }
+}
+
+#[test]
+fn time_ends_a_long_seed_and_nohup_is_spared() {
+    let here = Directory::with(&[("q.toml", LONG)]);
+    let arguments = "fuzz q.toml --time 1s --jobs 1";
+    assert_eq!(signalled(&here, "nohup", arguments, "replaying", &["HUP"]), Some(4));
+}
+
+#[test]
+fn killed_campaign_has_saved_its_first_miss() {
+    let here = Directory::with(&[("q.toml", &missed(2))]);
+    signalled(&here, "", "fuzz q.toml --time 1h --jobs 1", "q, seed 0: ", &["KILL"]);
+    here.sim("replay target/sim/failures/q-on-local/expectation/seed-0/q-local-0.toml", 1);
+}
+
+#[test]
+fn two_outputs_need_two_files() {
+    let here = Directory::with(&[("q.toml", &missed(2))]);
+    for command in ["fuzz --seeds 1", "replay", "why"] {
+        let error = here.sim(&format!("{command} q.toml --json x --html ./x"), 2);
+        assert!(error.contains("two options name this file"), "{error}");
+    }
+    here.sim("replay q.toml --json x --html y", 1);
+    here.sim("replay q.toml --json /dev/null --html /dev/null", 1);
+}
+
+#[test]
+fn bundle_on_standard_output_is_whole() {
+    let here = Directory::with(&[("q.toml", CLEAN)]);
+    let script = "\"$0\" bundle q.toml --output /dev/stdout >q.zip";
+    let mut command = Command::new("sh");
+    command.args(["-c", script, env!("CARGO_BIN_EXE_lessor-sim")]).current_dir(here.path());
+    assert!(command.output().unwrap().status.success());
+    here.sim("replay q.zip", 0);
 }
 
 #[test]

@@ -30,3 +30,17 @@ fn result_has_answers_and_keeps_clear_of_start_up() {
     assert_eq!(printed.matches("answer = \"ok\"").count(), 1, "{printed}");
     assert!(printed.contains("fails on 20 of 20 other seeds\n"), "{printed}");
 }
+
+#[test]
+fn miss_without_a_cause_loses_its_faults_and_why_names_the_expiry() {
+    let text =
+        "schema = 11\nlog.name = 'modelled'\nexpect = [{ lease = 5, present = true }]\nstep = [
+        { grant = { lease = 5, ttl = '5s' } },
+        { kill = { member = 'follower', for = '10s' } },
+        { isolate = { member = 'follower', for = '2s' } }]";
+    let here = crate::file_campaign::Directory::with(&[("a.toml", text)]);
+    let printed = here.sim("shrink a.toml -o b.toml --time 1h", 1);
+    assert!(printed.contains("3 steps → 1 step,"), "{printed}");
+    let printed = here.sim("why a.toml --time 1h", 1);
+    assert!(printed.contains("expired: 5") && !printed.contains("sweep"), "{printed}");
+}

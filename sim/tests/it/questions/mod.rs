@@ -6,6 +6,7 @@ use lessor_sim::scenario::Script;
 use crate::file_campaign::Directory;
 use crate::roles::{LOGS, clean, findings, line, replay};
 
+mod answers;
 mod campaigns;
 mod clients;
 mod defaults;
