@@ -77,7 +77,7 @@ impl FactCheck for Linearizability {
                     return Err(finding.with(Subject::of_request(request)).with(compared));
                 };
                 let before = self.responses.last().map_or(LogIndex(0), |(_, index)| *index);
-                self.responses.push((scene.now, index.max(before)));
+                self.responses.extend((index > before).then_some((scene.now, index)));
                 return checks.pass(&[PropertyDef::S14]);
             }
             _ => {}
