@@ -43,6 +43,9 @@ pub struct Core {
 pub struct Row {
     ttl: u64,
     remaining: Option<u64>,
+    /// Whether a recovery has retired the lease, so that it cannot be renewed.
+    #[cfg_attr(feature = "serde", serde(skip_serializing_if = "std::ops::Not::not"))]
+    pub(crate) is_retired: bool,
     /// The deadline. This field and the following ones are valid only on a primary.
     pub expiry: u64,
     /// When the expiration is retried, once it has been emitted.
@@ -273,7 +276,7 @@ impl Core {
             expected.answers.insert(ticket, Err(Error::NotPrimary));
             return;
         }
-        let Some(row) = self.leases.get_mut(&id) else {
+        let Some(row) = self.leases.get_mut(&id).filter(|row| !row.is_retired) else {
             expected.answers.insert(ticket, Err(Error::LeaseNotFound));
             return;
         };
@@ -486,9 +489,11 @@ impl Core {
 impl Row {
     /// A stored lease, without a deadline.
     fn new(record: &LeaseRecord) -> Self {
+        let stored = record.remaining.map(Ttl::as_millis);
         Self {
             ttl: record.ttl.as_millis(),
-            remaining: record.remaining.map(Ttl::as_millis),
+            remaining: stored.filter(|left| *left != RETIRED).map(|left| left & !RETIRED),
+            is_retired: stored.is_some_and(|left| left & RETIRED != 0),
             expiry: u64::MAX,
             again: None,
             checkpoint: None,
@@ -516,7 +521,8 @@ impl Row {
     /// The stored record.
     #[must_use]
     pub fn record(&self, id: LeaseId) -> LeaseRecord {
-        let remaining = self.remaining.map(Ttl::from_millis);
+        let marked = self.is_retired.then(|| RETIRED | self.remaining.unwrap_or(0));
+        let remaining = marked.or(self.remaining).map(Ttl::from_millis);
         LeaseRecord { id, ttl: Ttl::from_millis(self.ttl), remaining }
     }
 
@@ -543,6 +549,8 @@ pub fn nanos(span: Duration) -> u64 {
     u64::try_from(span.as_nanos()).unwrap_or(u64::MAX)
 }
 
+/// The bit of a stored `remaining` that marks a retired lease.
+const RETIRED: u64 = 1 << 48;
 /// One millisecond in nanoseconds.
 pub const MILLI: u64 = 1_000_000;
 /// One second in nanoseconds.

@@ -278,7 +278,9 @@ impl Specification {
                 return Some(Err(RequestError::Refused(Error::LeaseExists)));
             }
             Request::GrantOnce { request, .. } => {
-                record(&request.lease())?;
+                if core.leases.get(&request.lease())?.is_retired {
+                    return Some(Err(RequestError::Refused(Error::LeaseExists)));
+                }
                 self.granted(request.lease(), LogIndex(self.applied))
             }
             Request::Lookup { id } => Response::Lookup(record(id).map(|record| LeaseStatus {

@@ -416,7 +416,8 @@ impl Specification {
 
     /// Whether a renew that arrived before the deadline is in progress.
     pub(crate) fn is_renewed(&self, id: LeaseId) -> bool {
-        let expiry = self.core.leases.get(&id).map_or(0, |row| row.expiry);
+        let row = self.core.leases.get(&id).filter(|row| !row.is_retired);
+        let expiry = row.map_or(0, |row| row.expiry);
         self.tasks.iter().any(|task| {
             let worked_on = !matches!(task.stage, Stage::Unset | Stage::Revoke);
             task.is(&Request::Renew { id }) && worked_on && task.asked < expiry
