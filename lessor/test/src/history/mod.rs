@@ -56,6 +56,8 @@ struct SeenLease {
     /// The first response that showed the lease.
     first: Option<Duration>,
     is_gone: bool,
+    /// Whether a recovery has retired the lease, and no renew has shown a new one with its ID.
+    is_retired: bool,
     /// How many grants without an ID have returned this lease.
     times_generated: u32,
     promises: Vec<(Interval, Ttl)>,
@@ -108,6 +110,11 @@ impl History {
     /// Notes that a guard renews the lease, without further events.
     pub fn handle_guard(&mut self, id: LeaseId) {
         self.lease_mut(id).renewed_at = Duration::MAX;
+    }
+
+    /// Notes that a recovery has retired the lease, so that a refused renew does not show its end.
+    pub fn handle_retired(&mut self, id: LeaseId) {
+        self.lease_mut(id).seen.is_retired = true;
     }
 
     pub fn handle_fast_clock(&mut self) {
@@ -286,6 +293,13 @@ impl History {
         self.note_renew(now, call.request);
         if number <= self.last_void_call {
             return None;
+        }
+        if let Request::Renew { id } = *call.request {
+            let seen = &mut self.lease_mut(id).seen;
+            seen.is_retired &= call.answer.is_err();
+            if seen.is_retired {
+                return None;
+            }
         }
         if let Ok(response) = call.answer {
             self.record_write(number, call, response);
