@@ -17,7 +17,7 @@ fn run(bug: Option<&str>, file: &str, arguments: &str) -> (i32, String) {
 
 /// The cut precedes the revoke's first write, and so is harmless even with two transactions.
 const CUT_REVOKE: &str = r#"
-schema = 11
+schema = 12
 duration = "9s"
 times_from = "start"
 step = [

@@ -11,6 +11,7 @@ use super::testbed::Opener;
 use super::{Shared, lock};
 use crate::judge::Kind;
 use crate::model::HostData;
+use crate::model::recovery::{is_announced, retired};
 
 /// A store on the disk of a member, which may lose its power around or inside a commit.
 pub struct SimBackend {
@@ -71,10 +72,13 @@ impl SimBackend {
 impl Backend for SimBackend {
     fn load(&mut self) -> Result<Stored, BackendError> {
         let stored = self.land_late_commit(true).and_then(|()| self.store.load());
-        let stored = stored.map(super::reopen::without_announcement);
         let has_data = stored.is_ok() && self.shared.world().scenario().has_host_commands();
         let data = has_data.then(|| self.host_data()).flatten();
         self.shared.update(|world| match &stored {
+            // The member starts from the state after a recovery, which its driver carries out first.
+            Ok(stored) if is_announced(stored) => {
+                world.loaded(self.member, &retired(stored.clone()), data.as_ref());
+            }
             Ok(stored) => world.loaded(self.member, stored, data.as_ref()),
             Err(_) => world.unreadable(self.member),
         });
@@ -86,7 +90,10 @@ impl Backend for SimBackend {
         let transaction =
             self.shared.world().send_commit(self.member, self.process, transaction)?;
         self.shared.world().before_commit(self.member);
-        let again = self.shared.world().scenario().commits_twice.then(|| transaction.clone());
+        // The commits of a recovery keep the index, so no store can tell a repeat.
+        let is_repeated = self.shared.world().scenario().commits_twice
+            && (transaction.reset || transaction.after != transaction.applied);
+        let again = is_repeated.then(|| transaction.clone());
         let replaces_all = transaction.reset;
         let result = self.store.commit(transaction);
         if let (Ok(()), Some(again)) = (&result, again) {

@@ -5,6 +5,8 @@ use std::task::Poll;
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
+use std::time::Duration;
+
 use lessor::driver::{Bridge, BridgeLog, Log, LogCall, LogError, LogEvent};
 use lessor::{Confirmation, LogIndex, Proposal, Role, StateAt, Term};
 use tokio::sync::mpsc;
@@ -62,6 +64,10 @@ impl Log for MemberLog {
             bridged.log.start(applied)?;
         }
         self.inner().start(applied)
+    }
+
+    fn set_recovery_wait(&mut self, applied: LogIndex, wait: Duration) -> bool {
+        self.inner().set_recovery_wait(applied, wait)
     }
 
     fn propose(&mut self, proposal: Proposal) {

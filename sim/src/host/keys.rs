@@ -231,8 +231,13 @@ impl KeyedStore {
     fn compare(&self, each: bool) -> Result<(), redb::Error> {
         let read = self.database.begin_read()?;
         let left = self.left();
+        let expected = self.host.shared.world().expected_keys();
+        let mut found = BTreeSet::new();
         let count = match read.open_table(KEYS) {
             Ok(keys) => {
+                for key in expected {
+                    found.extend(keys.get(key.key())?.map(|_| key));
+                }
                 for (item, lease) in self.held.items.iter().filter(|_| each) {
                     if keys.get(item.key())?.is_none() {
                         self.report_mismatch(
@@ -255,6 +260,7 @@ impl KeyedStore {
             self.report_mismatch(&what, None);
         }
         let leases = self.store.undeleted().len();
+        self.host.shared.world().keys_found(self.host.member, found);
         self.host.shared.update(|world| world.keys_remaining(self.host.member, leases));
         Ok(())
     }

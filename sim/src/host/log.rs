@@ -3,6 +3,7 @@
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use lessor::driver::{Log, LogError, LogEvent};
 use lessor::{Confirmation, LogIndex, MemberId, Proposal, StateAt};
@@ -39,6 +40,10 @@ impl Log for SimLog {
     fn start(&mut self, applied: LogIndex) -> Result<(), LogError> {
         self.shared.update(|world| world.log_started(self.member, applied));
         self.own().map_or(Ok(()), |log| log.start(applied))
+    }
+
+    fn set_recovery_wait(&mut self, applied: LogIndex, wait: Duration) -> bool {
+        self.own().is_some_and(|log| log.set_recovery_wait(applied, wait))
     }
 
     fn propose(&mut self, proposal: Proposal) {
@@ -120,6 +125,7 @@ impl Log for SimLog {
 /// A [`Log`] of any type.
 pub(super) trait AnyLog: Send {
     fn start(&mut self, applied: LogIndex) -> Result<(), LogError>;
+    fn set_recovery_wait(&mut self, applied: LogIndex, wait: Duration) -> bool;
     fn propose(&mut self, proposal: Proposal);
     fn confirm(&mut self, confirmation: Confirmation);
     fn applied(&mut self, applied: LogIndex);
@@ -134,6 +140,10 @@ pub(super) trait AnyLog: Send {
 impl<L: Log> AnyLog for L {
     fn start(&mut self, applied: LogIndex) -> Result<(), LogError> {
         Log::start(self, applied)
+    }
+
+    fn set_recovery_wait(&mut self, applied: LogIndex, wait: Duration) -> bool {
+        Log::set_recovery_wait(self, applied, wait)
     }
 
     fn propose(&mut self, proposal: Proposal) {

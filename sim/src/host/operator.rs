@@ -11,6 +11,7 @@ use super::seat::{Service, Services};
 use super::{HostError, Shared, lock, reopen};
 use crate::env::disk::FaultyDisk;
 use crate::judge::{Finding, PropertyDef};
+use crate::model::recovery::is_announced;
 use crate::scenario::operation::Rebuild;
 use crate::world::Restored;
 
@@ -122,9 +123,10 @@ impl Operator {
         }
         disk.put_back(&copy);
         let restore = || -> Result<_, HostError> {
+            let was_announced = is_announced(&reopen::load(&mut open()?.synced_by_host())?.0);
             let backup_index = if from_backup { Some(strip_log(open()?)?) } else { None };
             detach_with(&journal, if from_backup { min_index } else { LogIndex(0) })?;
-            let (stored, data) = reopen::load(&mut open()?)?;
+            let (stored, data) = reopen::load_detached(&mut open()?, was_announced)?;
             Ok(Restored { file: disk.copy(), stored, data, backup_index, persisted })
         };
         let restored = restore().map_err(|error| error.to_string());

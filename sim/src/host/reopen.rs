@@ -7,6 +7,7 @@ use lessor_raft::machine::{SavedLog, detach};
 use super::{HostError, Shared, data};
 use crate::env::disk::{FaultyDisk, Mount, finish};
 use crate::model::HostData;
+use crate::model::recovery::{is_announced, retired};
 use crate::world::Recovered;
 
 /// Checks recovery from all disks, as a power cut of the whole cluster would leave them now.
@@ -33,13 +34,18 @@ pub(super) fn open(disk: &FaultyDisk, has_commands: bool) -> Result<RedbBackend,
 }
 
 pub(super) fn load(store: &mut RedbBackend) -> Result<(Stored, Option<HostData>), BackendError> {
-    Ok((without_announcement(store.load()?), HostData::decode(&store.host_state()?)))
+    Ok((store.load()?, HostData::decode(&store.host_state()?)))
 }
 
-/// A simulated `rebuild` neither waits nor retires.
-pub(super) fn without_announcement(mut stored: Stored) -> Stored {
+/// Loads a store that has just left its group, as the log of that group has it. That log shows the leases as retired if
+/// the store `was_announced` already.
+pub(super) fn load_detached(
+    store: &mut RedbBackend,
+    was_announced: bool,
+) -> Result<(Stored, Option<HostData>), BackendError> {
+    let (mut stored, data) = load(store)?;
     stored.snapshot.leases.retain(|row| !row.is_announcement());
-    stored
+    Ok((if was_announced { retired(stored) } else { stored }, data))
 }
 
 fn recover(mut store: RedbBackend, disk: &FaultyDisk) -> Result<Recovered, HostError> {
@@ -55,13 +61,14 @@ fn recover_and_detach(
     has_commands: bool,
     seed: u64,
 ) -> Result<Recovered, HostError> {
-    let recovered = despite_io_error(disk, has_commands, seed % 128, |store| {
+    let first = despite_io_error(disk, has_commands, seed % 128, |store| {
         recover(store.synced_by_host(), disk)
     })?;
     despite_io_error(disk, has_commands, (seed >> 32) % 512, |store| {
         detach(store, &disk.journal(0), LogIndex(0))
     })?;
-    Ok(Recovered { detached: Some(load(&mut open(disk, has_commands)?)?), ..recovered })
+    let detached = load_detached(&mut open(disk, has_commands)?, is_announced(&first.stored))?;
+    Ok(Recovered { detached: Some(detached), ..first })
 }
 
 /// Runs a step with an I/O error injected after `operations` disk operations, and repeats it if that makes it fail.

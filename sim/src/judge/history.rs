@@ -5,6 +5,7 @@ pub(crate) use lessor_test::history::{Call, History};
 
 use super::invariant::guaranteed_part;
 use super::{Event, GuardNews, Kind};
+use crate::model::State;
 use crate::scenario::Clocks;
 
 pub(crate) fn new(clocks: &Clocks) -> History {
@@ -27,7 +28,16 @@ pub(crate) fn handle_event<'a>(history: &mut History, event: &Event<'a>) -> Opti
         Kind::Guard { lease, news: GuardNews::Wanted { .. }, .. } => history.handle_guard(lease),
         Kind::ClockUnsteady { ahead: true } => history.handle_fast_clock(),
         Kind::Healed { .. } => history.handle_healed(event.now),
-        Kind::BeganAnew { .. } => history.void_responses(),
+        Kind::BeganAnew { entries, .. } => {
+            history.void_responses();
+            let mut state = State::default();
+            for entry in entries {
+                state.apply(entry);
+            }
+            for (id, _) in state.leases.iter().filter(|(_, lease)| lease.is_retired()) {
+                history.handle_retired(*id);
+            }
+        }
         Kind::Down { .. } => history.handle_exit(),
         _ => {}
     }

@@ -8,6 +8,7 @@ mod host_data;
 mod metrics;
 pub(crate) mod queue;
 pub(crate) mod recipe;
+pub(crate) mod recovery;
 pub(crate) mod shell;
 mod state;
 mod store;

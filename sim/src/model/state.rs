@@ -25,7 +25,7 @@ pub struct State {
 pub struct Lease {
     /// The granted TTL.
     pub ttl: Ttl,
-    /// The remaining time at the last checkpoint, unless that was reset.
+    /// The stored form of the [checkpoint](Self::checkpoint), and of whether the lease [is retired](Self::is_retired).
     pub remaining: Option<Ttl>,
     /// The attached items.
     pub items: BTreeSet<Item>,
@@ -102,7 +102,7 @@ impl State {
             Some(Command::Checkpoint { checkpoints }) => {
                 for checkpoint in checkpoints {
                     if let Some(lease) = self.leases.get_mut(&checkpoint.id) {
-                        lease.remaining = checkpoint.remaining.map(|left| left.min(lease.ttl));
+                        lease.set_remaining(checkpoint.remaining);
                         applied.leases.insert(checkpoint.id);
                     }
                 }

@@ -6,6 +6,7 @@ use std::fmt;
 use lessor::{Change, Item, LeaseId, RangeDelete, Transaction, Ttl, Write};
 
 use super::State;
+use super::recovery::is_retired;
 
 /// The contents of a member's store, derived only from its transactions.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -62,6 +63,7 @@ impl fmt::Display for Difference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let lease = |lease: &Option<(Ttl, Option<Ttl>)>| match lease {
             None => "no record".to_owned(),
+            Some((ttl, left)) if is_retired(*left) => format!("ttl {ttl}, retired"),
             Some((ttl, None)) => format!("ttl {ttl}"),
             Some((ttl, Some(left))) => format!("ttl {ttl}, {left} left at its checkpoint"),
         };

@@ -23,7 +23,7 @@ use super::settings::Delays;
 use super::span::Span;
 use super::variables::is_member;
 use super::{
-    AnswerKind, Environment, Fault, Instruction, PartName, SCHEMA, ScenarioError, Script,
+    Environment, ExpectedAnswer, Fault, Instruction, PartName, SCHEMA, ScenarioError, Script,
     ScriptStep, notation, spelling, step, upgrade,
 };
 
@@ -125,6 +125,7 @@ pub(super) fn parse_with(
         forwards: file.forwards.is_some(),
     });
     let host = file.host.or(environment.host.clone()).unwrap_or(PartName::DRIVER);
+    let default_store = default_store(&file.expect, &file.step);
     let mut scenario = Script {
         name: path.file_stem().unwrap_or_default().to_string_lossy().into_owned(),
         story: story(text),
@@ -137,8 +138,9 @@ pub(super) fn parse_with(
         retries: file.retries.unwrap_or(true),
         members: checker.members,
         duration: checker.duration,
+        ends_early: false,
         times_from: file.times_from,
-        store: file.store.or(environment.store.clone()).unwrap_or(PartName::REDB),
+        store: file.store.or(environment.store.clone()).unwrap_or(default_store),
         host,
         stated,
         deployment: Settings::new(file.deployment),
@@ -196,7 +198,16 @@ pub(super) fn parse_with(
     }
     let filled = scenario.fill_times(&omitted, environment, choose);
     filled.map_err(|message| invalid(line(file.duration.span().start), message))?;
+    scenario.ends_early = file.ends_early.unwrap_or(scenario.ends_early);
     Ok(Parsed { script: scenario, ranges, omitted, ending_line })
+}
+
+/// An expectation about a key needs a host table, unless host commands write the keys.
+fn default_store(expects: &[Spanned<file::Expect>], steps: &[Spanned<step::Step>]) -> PartName {
+    let mut actions = steps.iter().flat_map(|step| &step.get_ref().actions);
+    let needs_table = expects.iter().any(|expect| expect.get_ref().key.is_some())
+        && !actions.any(|(action, _)| matches!(action, step::Action::Ask(Ask::Host(_))));
+    if needs_table { PartName::REDB_KEYS } else { PartName::REDB }
 }
 
 /// Refuses the first fault that is impossible on this log. Each comes with its location.
@@ -416,7 +427,7 @@ impl Checker {
 
 /// A request, its member, its client, the expected response and the timeout.
 type RequestParts =
-    (Request, Option<Spanned<i64>>, Option<String>, Option<AnswerKind>, Option<Spanned<Span>>);
+    (Request, Option<Spanned<i64>>, Option<String>, Option<ExpectedAnswer>, Option<Spanned<Span>>);
 
 fn of_lease(
     of: file::OfLease,
@@ -449,9 +460,9 @@ pub(super) fn lease(id: &Spanned<i64>) -> Result<LeaseId, Diagnostic> {
 }
 
 /// A TTL that the engine accepts, unless the step expects a rejection.
-fn requested_ttl(ttl: &Spanned<Span>, answer: Option<AnswerKind>) -> Result<Ttl, Diagnostic> {
+fn requested_ttl(ttl: &Spanned<Span>, answer: Option<ExpectedAnswer>) -> Result<Ttl, Diagnostic> {
     match answer {
-        None | Some(AnswerKind::Ok) => grantable(ttl),
+        None | Some(ExpectedAnswer::OK) => grantable(ttl),
         Some(_) => Ok(positive("ttl", ttl)?.into()),
     }
 }

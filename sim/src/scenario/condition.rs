@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use lessor::{Item, LeaseId, MemberId};
+use lessor::{HostCommand, Item, LeaseId, MemberId, Request};
 
 use super::variables::Variables;
 use super::{Start, write};
@@ -28,6 +28,8 @@ pub(crate) enum Condition {
     Present(LeaseId, bool),
     Items(LeaseId, Vec<Item>),
     Holder(Item, Option<LeaseId>),
+    /// Whether the host's table has this key.
+    Key(Item, bool),
     Leases(usize),
     /// The expectation's member is the primary. Without a member, there is no primary.
     Primary,
@@ -110,12 +112,19 @@ impl Condition {
     }
 
     pub(crate) fn reads_store(&self) -> bool {
-        matches!(self, Self::Present(..) | Self::Items(..) | Self::Holder(..) | Self::Leases(_))
+        matches!(
+            self,
+            Self::Present(..)
+                | Self::Items(..)
+                | Self::Holder(..)
+                | Self::Key(..)
+                | Self::Leases(_)
+        )
     }
 
     /// The items that the condition names.
     pub(crate) fn items(&self) -> &[Item] {
-        if let Self::Holder(item, _) = self {
+        if let Self::Holder(item, _) | Self::Key(item, _) = self {
             std::slice::from_ref(item)
         } else if let Self::Items(_, items) = self {
             items
@@ -131,7 +140,8 @@ impl Condition {
                 Some(lease)
             }
             Self::Holder(_, holder) => holder,
-            Self::Leases(_)
+            Self::Key(..)
+            | Self::Leases(_)
             | Self::Primary
             | Self::OtherPrimary
             | Self::Lock(..)
@@ -139,4 +149,13 @@ impl Condition {
             | Self::Expired { .. } => None,
         }
     }
+}
+
+/// Whether a request can create this item or key.
+pub(crate) fn attaches(request: &Request, item: &Item) -> bool {
+    matches!(
+        request,
+        Request::Attach { items, .. } | Request::Claim { items, .. } | Request::Host(HostCommand { items, .. })
+            if items.contains(item)
+    )
 }

@@ -7,15 +7,18 @@ use std::time::Duration;
 
 use lessor::{Config, LeaseId, Request};
 
+use crate::model::State;
+
 use super::capability::check_raft_election_timeout;
+use super::condition::attaches;
 use super::omitted::{CheckTime, Omitted};
 use super::ranges::Range;
 use super::recipe::DEFAULT_TTL;
 use super::script::Stated;
 use super::span::between;
 use super::{
-    Condition, Instruction, LONGEST, PartName, ScenarioError, Script, ScriptStep, Span, Start,
-    check,
+    Condition, Instruction, LONGEST, Need, PartName, ScenarioError, Script, ScriptExpect,
+    ScriptStep, Span, Start, check,
 };
 
 /// What the defaults need to know of the testbed or the program that runs a file.
@@ -71,7 +74,7 @@ impl Script {
         let host =
             environment.host.clone().filter(|_| !stated.host && self.host == PartName::DRIVER);
         let store =
-            environment.store.clone().filter(|_| !stated.store && self.store == PartName::REDB);
+            environment.store.clone().filter(|_| !stated.store && self.offers(&[Need::Redb]));
         if let Some(ranges) = self.ranges.as_ref().filter(|_| host.is_some() || store.is_some()) {
             self.check_unchanged()?;
             let Environment { host, store, .. } = environment.clone();
@@ -141,11 +144,11 @@ impl Script {
             match omitted.check_time(expect.position) {
                 CheckTime::Stated(start) => start,
                 CheckTime::Omitted
-                    if has_time && self.will_expire(&expect.condition, environment) =>
+                    if has_time && self.has_unrenewed_subject(&expect.condition, environment) =>
                 {
                     Start::AfterEnd(pause)
                 }
-                CheckTime::Omitted | CheckTime::Throughout => Start::Fixed,
+                CheckTime::Omitted | CheckTime::Eventually | CheckTime::Throughout => Start::Fixed,
             }
         }));
 
@@ -168,7 +171,8 @@ impl Script {
                 .chain(self.ending.iter().map(|it| it.at));
             let settled = ends.fold(over, Duration::max)
                 + 2 * self.longest_ttl(environment)
-                + 5 * self.election_timeout();
+                + 5 * self.election_timeout()
+                + self.rebuild_wait();
             self.duration = settled.max(needed + LOOKUP_TIME).max(environment.min_duration);
         }
         if omitted.duration && self.duration > LONGEST {
@@ -226,16 +230,33 @@ impl Script {
         })
     }
 
-    /// Whether a condition needs a lease that nothing renews, and that will therefore be gone at the end.
-    fn will_expire(&self, condition: &Condition, environment: &Environment) -> bool {
-        match (condition, condition.lease()) {
-            (Condition::Leases(1..), _) => self.renew_interval(environment).is_none(),
-            (Condition::Present(_, false), _) | (_, None) => false,
-            (_, Some(lease)) => match self.herd_of(lease) {
-                Some(herd) => !herd.renews(),
-                None => self.grants().any(|(id, _)| id == Some(lease)),
-            },
+    /// Whether a condition is about something that nothing renews, and that will therefore be gone at the end. The value
+    /// that it expects must not matter here.
+    fn has_unrenewed_subject(&self, condition: &Condition, environment: &Environment) -> bool {
+        if let Condition::Leases(_) = condition {
+            self.renew_interval(environment).is_none()
+        } else if let Condition::Holder(item, _) | Condition::Key(item, _) = condition {
+            let requests = self.steps.iter().filter_map(|step| step.action.as_request());
+            let mut leases = requests.filter(|it| attaches(it, item)).filter_map(Request::lease);
+            leases.any(|lease| self.is_unrenewed(lease))
+                || self.herds.iter().any(|herd| herd.has_item(item) && !herd.renews())
+        } else {
+            condition.lease().is_some_and(|lease| self.is_unrenewed(lease))
         }
+    }
+
+    pub(crate) fn is_unrenewed(&self, lease: LeaseId) -> bool {
+        match self.herd_of(lease) {
+            Some(herd) => !herd.renews(),
+            None => self.grants().any(|(id, _)| id == Some(lease)),
+        }
+    }
+
+    /// How long a rebuild keeps the cluster down, unless a longer TTL prolongs that.
+    fn rebuild_wait(&self) -> Duration {
+        let mut operations = self.steps.iter().filter_map(|step| step.action.operation());
+        let wait = || State::default().recovery_wait(&self.config.all);
+        operations.any(|it| it.what.rebuilds()).then(wait).unwrap_or_default()
     }
 
     fn fill_end(&mut self, omitted: &Omitted) {
@@ -244,12 +265,24 @@ impl Script {
         for expect in self.expects.iter_mut().filter(|it| it.start == Start::Fixed) {
             let is_lookup = matches!(expect.condition, Condition::Remaining { .. });
             match omitted.check_time(expect.position) {
-                CheckTime::Omitted if is_lookup => expect.at = end.saturating_sub(LOOKUP_TIME),
-                CheckTime::Omitted => expect.at = end,
+                CheckTime::Omitted | CheckTime::Eventually => {
+                    expect.at = if is_lookup { end.saturating_sub(LOOKUP_TIME) } else { end };
+                }
                 CheckTime::Throughout => expect.to = Some(end),
                 CheckTime::Stated(_) => {}
             }
         }
+        // Answers that other steps follow are premises, and the properties are then the question.
+        let has_question = !self.expects.is_empty()
+            || self.steps.last().is_some_and(|step| step.answer_id().is_some());
+        let is_checked_at_end = |it: &ScriptExpect| {
+            it.start == Start::Fixed
+                && !matches!(omitted.check_time(it.position), CheckTime::Stated(_))
+        };
+        self.ends_early = omitted.duration
+            && self.ending.is_none()
+            && has_question
+            && !self.expects.iter().any(is_checked_at_end);
     }
 
     /// Says in one line what the defaults are for this file, over all seeds.
@@ -273,7 +306,13 @@ impl Script {
             timeout.map(|it| format!("election timeout {}", Span(it))),
             ranges.environment.ttl.map(|it| format!("a TTL of {}", Span(it))),
             over.map(|it| format!("clients start within {it}")),
-            duration.map(|it| format!("end at {it}")),
+            duration.map(|it| {
+                if self.ends_early {
+                    "end after the last check".to_owned()
+                } else {
+                    format!("end at {it}")
+                }
+            }),
         ];
         parts.into_iter().flatten().reduce(|all, next| format!("{all}; {next}"))
     }

@@ -69,6 +69,9 @@ impl Checker {
                 item.get_ref().as_str().into(),
                 number(&Spanned::new(holder.span(), id), lease)?,
             )
+        } else if let Some(key) = &expect.key {
+            let present = expect.present.as_ref().ok_or_else(|| needs("`present`"))?;
+            Condition::Key(key.get_ref().as_str().into(), value(present))
         } else if let Some(lock) = &expect.lock {
             let holders = lock_holders(expect).ok_or_else(|| {
                 needs("either `holder`, which is a client's name, \"any\" or \"none\", or `holders_at_most`")
@@ -245,7 +248,7 @@ fn number<T>(
 }
 
 /// Each subject of an expectation, and the fields that may accompany it.
-const FORMS: [(&str, &[&str]); 7] = [
+const FORMS: [(&str, &[&str]); 8] = [
     (
         "lease",
         &[
@@ -260,6 +263,7 @@ const FORMS: [(&str, &[&str]); 7] = [
         ],
     ),
     ("item", &["at", "from", "to", "member", "holder"]),
+    ("key", &["at", "from", "to", "member", "present"]),
     ("primary", &["at", "from", "to"]),
     ("leases", &["at", "from", "to", "member"]),
     ("lock", &["at", "from", "to", "holder", "holders_at_most"]),
@@ -267,4 +271,4 @@ const FORMS: [(&str, &[&str]); 7] = [
     ("every", &["from", "to", "expired_at_least", "expired_at_most"]),
 ];
 const EXPECTATIONS: &str =
-    "allowed: lease, item, primary, leases, lock, lapsed, or every to count expiries";
+    "allowed: lease, item, key, primary, leases, lock, lapsed, or every to count expiries";

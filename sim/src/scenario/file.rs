@@ -49,6 +49,8 @@ pub(super) struct File {
     pub(super) retries: Option<bool>,
     pub(super) members: Spanned<i64>,
     pub(super) duration: Spanned<Span>,
+    #[serde(rename = "ends_early")]
+    pub(super) ends_early: Option<bool>,
     #[serde(rename = "times_from")]
     pub(super) times_from: super::Origin,
     pub(super) store: Option<PartName>,
@@ -91,6 +93,7 @@ pub(super) struct Config {
     pub(super) queue: Option<NonZeroU32>,
     #[serde(rename = "chunk_size", alias = "piece")]
     pub(super) piece: Option<NonZeroU32>,
+    pub(super) lock_ttl: Option<Span>,
 }
 
 /// One member's overrides.
@@ -183,7 +186,7 @@ macro_rules! requests {
             $($(#[$attribute])? pub(super) $field: $type,)*
             pub(super) member: Option<Spanned<i64>>,
             pub(super) lessee: Option<String>,
-            pub(super) answer: Option<super::AnswerKind>,
+            pub(super) answer: Option<super::ExpectedAnswer>,
             #[serde(alias = "patience")]
             pub(super) timeout: Option<Spanned<Span>>,
         }
@@ -205,7 +208,7 @@ requests! {
 #[serde(deny_unknown_fields)]
 pub(super) struct OfHandle {
     pub(super) member: Option<Spanned<i64>>,
-    pub(super) answer: Option<super::AnswerKind>,
+    pub(super) answer: Option<super::ExpectedAnswer>,
 }
 
 #[derive(Deserialize)]
@@ -245,6 +248,8 @@ pub(super) struct Expect {
     pub(super) within: Option<Spanned<Span>>,
     #[expect(dead_code, reason = "as `within`")]
     pub(super) wait: Option<Spanned<Span>>,
+    #[expect(dead_code, reason = "as `within`")]
+    pub(super) eventually: Option<bool>,
     pub(super) at: Option<Spanned<Span>>,
     pub(super) member: Option<Spanned<i64>>,
     pub(super) lease: Option<Spanned<i64>>,
@@ -253,6 +258,7 @@ pub(super) struct Expect {
     pub(super) remaining_at_most: Option<Spanned<Span>>,
     pub(super) items: Option<Spanned<Vec<String>>>,
     pub(super) item: Option<Spanned<String>>,
+    pub(super) key: Option<Spanned<String>>,
     pub(super) holder: Option<Spanned<toml::Value>>,
     pub(super) lock: Option<Spanned<String>>,
     pub(super) holders_at_most: Option<Spanned<u32>>,
@@ -281,6 +287,7 @@ impl Expect {
             ("remaining_at_most", location(&self.remaining_at_most)),
             ("items", location(&self.items)),
             ("item", location(&self.item)),
+            ("key", location(&self.key)),
             ("holder", location(&self.holder)),
             ("lock", location(&self.lock)),
             ("holders_at_most", location(&self.holders_at_most)),

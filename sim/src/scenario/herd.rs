@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use lessor::{LeaseId, Ttl};
+use lessor::{Item, LeaseId, Ttl};
 
 use super::defaults::third;
 
@@ -58,6 +58,11 @@ impl Herd {
     /// Whether the lease belongs to this group.
     pub(crate) fn has(&self, lease: LeaseId) -> bool {
         (self.first_lease..=self.last_lease()).contains(&lease)
+    }
+
+    /// Whether the item has the prefix of this group's.
+    pub(crate) fn has_item(&self, item: &Item) -> bool {
+        item.key().strip_prefix(self.name.as_bytes()).is_some_and(|rest| rest.starts_with(b"/"))
     }
 
     /// The request timeout. The default is a third of the TTL, so that a client can try two more

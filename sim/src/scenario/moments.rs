@@ -10,7 +10,7 @@ use super::ranges::Range;
 use super::span::between;
 use super::trigger::Window;
 use super::{
-    Crash, CrashWhen, Environment, Fault, Instruction, LONGEST, Loss, Script, ScriptExpect,
+    Crash, CrashWhen, Environment, Fault, Herd, Instruction, LONGEST, Loss, Script, ScriptExpect,
     ScriptStep, Start,
 };
 
@@ -38,9 +38,11 @@ impl Script {
         let set_up = &self.steps[..first_fault.map_or(0, |fault| fault + 1)];
         let holds = set_up.iter().filter_map(ScriptStep::stated_hold).filter(|it| !it.is_zero());
         let for_holds = share(holds, set_up.len() + 1).min(for_leases);
-        let herds =
-            self.herds.iter().zip(&omitted.over).filter(|(it, over)| **over && it.leases > 1);
-        let started = herds.map(|(it, _)| it.start + it.over).max().unwrap_or_default();
+        let ramp_up = |herd: &Herd, is_default| {
+            if is_default && herd.leases > 1 { herd.start + herd.over } else { Duration::ZERO }
+        };
+        let herds = self.herds.iter().zip(&omitted.over);
+        let started = herds.map(|(herd, over)| ramp_up(herd, *over)).min().unwrap_or_default();
 
         let running = self.running();
         let mut over = running;
@@ -61,7 +63,7 @@ impl Script {
             began = began.min(2 * LONGEST);
             over = over.max(began + step.time_to_end());
             step.at = began;
-            step.is_early = step.action.is_harmful() && began < started;
+            step.is_early = step.action.is_harmful() && step.length().is_some() && began < started;
         }
         self.steps.sort_by_key(|step| step.at);
         // Sorting may have put a step with a fixed time between a step and the one that it counts from.

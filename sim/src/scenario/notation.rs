@@ -89,7 +89,7 @@ fn of_step(step: &mut DeTable<'_>) -> Result<(Variables, Option<Span>), Diagnost
         if name == "join" {
             refuse_role(action, name, "member")?;
         }
-        if ["crash", "kill", "stop"].contains(&name)
+        if ["crash", "kill", "stop", "demote"].contains(&name)
             && let Some(value) = action.remove("for")
         {
             let invalid =
@@ -259,7 +259,9 @@ pub(super) fn check_names(scenario: &Script, ending_line: usize) -> Result<(), (
 /// Puts a step's variables and downtime into the text of its action.
 pub(super) fn insert(step: &ScriptStep, mut text: String) -> String {
     if let Some(downtime) = step.downtime {
-        text.insert_str(text.len() - " }".len(), &format!(", for = \"{downtime}\""));
+        let fields = text[..text.len() - "}".len()].trim_end();
+        let comma = if fields.ends_with('{') { "" } else { "," };
+        text = format!("{fields}{comma} for = \"{downtime}\" }}");
     }
     if step.variables.is_empty() {
         return text;

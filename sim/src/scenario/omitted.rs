@@ -48,6 +48,8 @@ pub(super) enum CheckTime {
     Stated(Start),
     /// At one instant.
     Omitted,
+    /// At the end, whatever the subject.
+    Eventually,
     Throughout,
 }
 
@@ -73,7 +75,7 @@ impl Omitted {
             omitted.over.push(over);
         }
         for expect in tables(document, "expect") {
-            let remedy = "remove it to check at the end, or write within = \"12s\" to count from the last step";
+            let remedy = "remove it to check after the steps, or write within = \"12s\" to count from the last step";
             omitted.refuse_times(expect, &["at", "from", "to"], remedy)?;
             let time = omitted.of_expectation(expect)?;
             omitted.expects.push(time);
@@ -203,7 +205,16 @@ impl Omitted {
     fn of_expectation(&self, expect: &mut DeTable<'_>) -> Result<CheckTime, Diagnostic> {
         let has = |keys: &[&str]| keys.iter().any(|key| expect.contains_key(*key));
         let is_stated = has(&["at", "from", "to"]);
+        let eventually = expect.get("eventually").filter(|it| it.get_ref().as_bool() == Some(true));
+        if let Some(eventually) =
+            eventually.filter(|_| is_stated || has(&["within", "wait", "every"]))
+        {
+            let message =
+                "`eventually` means at the end, so it takes no other time or `every`; remove one";
+            return Err(diagnostic(eventually.span(), message));
+        }
         let check_time = match (expect.get("within"), expect.get("wait")) {
+            (None, None) if eventually.is_some() => CheckTime::Eventually,
             (None, None) if is_stated => return Ok(CheckTime::Stated(Start::Fixed)),
             (None, None) if has(&["holders_at_most", "every"]) => CheckTime::Throughout,
             (None, None) => CheckTime::Omitted,

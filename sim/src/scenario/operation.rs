@@ -77,6 +77,11 @@ pub(crate) enum LogEdit {
 }
 
 impl Activity {
+    /// Whether it replaces the cluster by a recovered one.
+    pub(crate) fn rebuilds(&self) -> bool {
+        matches!(self, Self::Admin(Procedure::Rebuild(Rebuild { dry_run: false, .. })))
+    }
+
     pub(crate) const NAMES: [&[&str]; 2] = [Workload::VARIANTS, Procedure::VARIANTS];
 
     pub(crate) fn at(self, member: MemberId, span: Option<Span>) -> Instruction {

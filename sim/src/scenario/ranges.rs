@@ -146,8 +146,8 @@ impl Script {
             let expect = &script.expects[expect.position];
             match time {
                 None | Some(CheckTime::Stated(_)) => expect.in_words(),
-                Some(CheckTime::Omitted | CheckTime::Throughout) => {
-                    write::expectation_without_time(expect).inline()
+                Some(time) => {
+                    write::expectation_without_time(expect, time == CheckTime::Eventually).inline()
                 }
             }
         };

@@ -7,8 +7,8 @@ use toml::de::{DeTable, DeValue};
 use super::notation::elements;
 
 /// The keys that hold a user's text.
-const TEXT_KEYS: [&str; 11] = [
-    "after", "call", "client", "fault", "holder", "item", "items", "lessee", "lock", "name",
+const TEXT_KEYS: [&str; 12] = [
+    "after", "call", "client", "fault", "holder", "item", "items", "key", "lessee", "lock", "name",
     "payload",
 ];
 

@@ -49,7 +49,7 @@ fn parse_valid_file() {
     let id = LeaseId::new(7).expect("it is not 0");
     let request = Request::Grant { id: Some(id), ttl: Ttl::from_secs(10) };
     let lessee = Some("a".to_owned());
-    let answer = Some(AnswerKind::Ok);
+    let answer = Some(ExpectedAnswer::OK);
     let grant = Instruction::Request {
         request,
         member: None,
@@ -115,7 +115,7 @@ fn every_feature_round_trips() {
 
 #[test]
 fn write_omits_defaults() {
-    let text = "# Told\n#\n# in lines.\nschema = 11\nmembers = 1\nduration = \"1.5s\"\ntimes_from = \"start\"\n\n\
+    let text = "# Told\n#\n# in lines.\nschema = 12\nmembers = 1\nduration = \"1.5s\"\ntimes_from = \"start\"\n\n\
         [deployment]\ncustom_storage = true\n\n\
         [log]\nname = \"modelled\"\nelection_timeout = \"off\"\n\n\
         [[step]]\nat = \"250ms\"\ngrant = { lease = 7, ttl = \"2h\" }\n\n\
@@ -123,7 +123,7 @@ fn write_omits_defaults() {
         [[expect]]\nat = \"1s\"\nprimary = \"none\"\n";
     assert_eq!(scenario(text).to_toml(), text);
     let defaults = text
-        .replace("schema = 11\n", "schema = 11\nseed = 0\n")
+        .replace("schema = 12\n", "schema = 11\nseed = 0\n")
         .replace("[log]", "[config]\nqueue = 4096\n[log]\ncommit_delay = \"2ms\"")
         .replace("member = 1 }", "member = 1, when = \"now\", unsynced = \"drop\" }");
     assert_eq!(scenario(&defaults).to_toml(), text);
@@ -429,7 +429,7 @@ fn invalid_header() {
             "schema = 12\nnew_field = 1",
             "x.toml:1: the scenario has schema 12, but this version replays schemas 1 to 11; use the lessor-sim that it was written for",
         ),
-        ("duration = \"1s\"", "x.toml:1: `schema` is missing; add it, for example schema = 11"),
+        ("duration = \"1s\"", "x.toml:1: `schema` is missing; add it, for example schema = 12"),
         (
             "schema = 1\nmembers = 8\nduration = \"1s\"",
             "x.toml:2: members is 8, but must be 1 to 7",
@@ -653,8 +653,8 @@ fn drawn_fixtures_round_trip() {
 #[test]
 fn fingerprint_ignores_the_order_of_keys() {
     for text in [
-        "schema = 11\nmembers = 1\nstep = [{ grant = { lease = 7, ttl = '5s' } }]",
-        "step = [{ grant = { ttl = '5s', lease = 7 } }]\nseed = 3\nmembers = 1\nschema = 11",
+        "schema = 12\nmembers = 1\nstep = [{ grant = { lease = 7, ttl = '5s' } }]",
+        "step = [{ grant = { ttl = '5s', lease = 7 } }]\nseed = 3\nmembers = 1\nschema = 12",
     ] {
         assert_eq!(
             Script::from_toml("x", text).unwrap().fingerprint(),

@@ -15,7 +15,7 @@ use super::check::{DELAYS, default_offset};
 use super::script::Stated;
 use super::span::{Span, SpanOrOff};
 use super::{
-    AnswerKind, Clocks, Condition, Disks, Ending, Herd, Instruction, LockHolders, MemberClock,
+    Clocks, Condition, Disks, Ending, ExpectedAnswer, Herd, Instruction, LockHolders, MemberClock,
     NetworkSettings, Origin, PartName, Policy, SCHEMA, Script, ScriptExpect, ScriptStep, Start,
 };
 
@@ -51,6 +51,7 @@ pub(super) fn to_toml(scenario: &Script) -> String {
         .field_unless("retries", scenario.retries, &true)
         .field("members", scenario.members)
         .span("duration", scenario.duration)
+        .field_unless("ends_early", scenario.ends_early, &false)
         .field("times_from", quoted(times_from))
         .maybe(
             "store",
@@ -153,6 +154,7 @@ fn config(config: &Config, default: &Config) -> Fields {
         .span_unless("subscriber_timeout", config.subscriber_patience, default.subscriber_patience)
         .field_unless("queue", config.queue, &default.queue)
         .field_unless("chunk_size", config.chunk_size, &default.chunk_size)
+        .maybe("lock_ttl", config.lock_ttl.filter(|it| Some(*it) != default.lock_ttl).map(span))
 }
 
 fn disks(disks: Disks) -> Fields {
@@ -233,7 +235,7 @@ fn instruction(action: &Instruction) -> String {
             let name = text::name_of_request(request);
             let fields = self::request(request);
             let lessee = lessee.as_deref().map(quoted);
-            let answer = answer.map(AnswerKind::word).map(quoted);
+            let answer = answer.map(self::answer);
             let timeout = timeout.map(self::span);
             let fields = fields.maybe("member", *member).maybe("lessee", lessee);
             let fields = fields.maybe("answer", answer).maybe("timeout", timeout);
@@ -243,6 +245,11 @@ fn instruction(action: &Instruction) -> String {
         Instruction::Operation(it) => fault(&BTreeMap::from([(it.what.name(), it.fields())])),
         Instruction::Inject(injection) => fault(&BTreeMap::from([("inject", injection)])),
     }
+}
+
+fn answer(ExpectedAnswer { kind, is_negated }: ExpectedAnswer) -> String {
+    let word = quoted(kind.word());
+    if is_negated { Fields::default().field("not", word).inline() } else { word }
 }
 
 fn request(request: &Request) -> Fields {
@@ -323,8 +330,8 @@ pub(super) fn expectation(expect: &ScriptExpect) -> Fields {
     condition(times, expect)
 }
 
-pub(super) fn expectation_without_time(expect: &ScriptExpect) -> Fields {
-    condition(Fields::default(), expect)
+pub(super) fn expectation_without_time(expect: &ScriptExpect, eventually: bool) -> Fields {
+    condition(Fields::default(), expect).field_unless("eventually", eventually, &false)
 }
 
 fn condition(times: Fields, expect: &ScriptExpect) -> Fields {
@@ -337,6 +344,7 @@ fn condition(times: Fields, expect: &ScriptExpect) -> Fields {
         Condition::Holder(item, holder) => {
             fields.field("item", key(item)).field("holder", or_none(*holder))
         }
+        Condition::Key(item, present) => fields.field("key", key(item)).field("present", present),
         Condition::Leases(count) => fields.field("leases", count),
         Condition::Primary => fields.field("primary", or_none(member)),
         Condition::OtherPrimary => {

@@ -32,8 +32,8 @@ pub(super) struct Question {
     invariants: Vec<Invariant>,
     /// The last of its expectations are the invariants.
     results: Mutex<FileResults<usize>>,
-    /// The lines of the requests that no seed has served, by position.
-    unserved: Mutex<BTreeMap<usize, usize>>,
+    /// The requests that have counted in no seed, by position. Each has its line and the reason.
+    unserved: Mutex<BTreeMap<usize, (usize, String)>>,
 }
 
 pub(super) struct Invariant {
@@ -46,7 +46,10 @@ impl Question {
         let mut results = self.results();
         results.tally += 1;
         results.count(&self.file, outcome.seed, &outcome.results);
-        lock(&self.unserved).retain(|position, _| !outcome.results.effective.contains(position));
+        lock(&self.unserved).retain(|position, (_, why)| {
+            outcome.results.reasons.get(position).into_iter().for_each(|it| why.clone_from(it));
+            !outcome.results.effective.contains(position)
+        });
         let title = outcome.property.as_ref().map(|(_, title)| title);
         let violated = self.invariants.iter().position(|it| Some(&it.name) == title);
         let first = results.expectations.len() - self.invariants.len();
@@ -89,7 +92,7 @@ impl Question {
         let seeds = count(results.tally, "seed", "seeds");
         let mut text = format!("{} on {}, {seeds}\n{lines}", results.file, results.log);
         let unserved = lock(&self.unserved);
-        text.extend(unserved.values().map(|line| format!("  line {line}: {UNSERVED}\n")));
+        text.extend(unserved.values().map(|(line, why)| format!("  line {line}: {why}\n")));
         print!("{text}");
         if (results.is_vacuous() || !unserved.is_empty()) && !is_replay {
             Err(Failure::other(format!("vacuous: {text}")))
@@ -125,8 +128,11 @@ impl Runner {
             ..Answer::default()
         }));
         let requests = file.steps.iter().filter(|it| !it.is_fallible() && !file.may_miss);
-        let unserved =
-            Mutex::new(requests.filter_map(|it| Some((it.position?, it.line))).collect());
+        let unserved = Mutex::new(
+            requests
+                .filter_map(|it| Some((it.position?, (it.line, UNSERVED.to_owned()))))
+                .collect(),
+        );
         let results = results.into();
         self.question = Some(Question { file, fingerprint, invariants, results, unserved });
         Ok(())
@@ -255,8 +261,11 @@ fn why_unknown_of_etcd(condition: &Condition) -> Option<&'static str> {
         Condition::Lock(..) | Condition::Lapsed(_) => Some(
             "`lock` and `lapsed` say what a client believes, which the traffic of etcd's client does not show",
         ),
-        Condition::Leases(_) | Condition::Items(..) | Condition::Holder(..) => Some(
-            "`leases`, `item` and `items` read the engine, which has a hidden lease and none of etcd's keys, so they \
+        Condition::Leases(_)
+        | Condition::Items(..)
+        | Condition::Holder(..)
+        | Condition::Key(..) => Some(
+            "`leases`, `item`, `items` and `key` read the engine, which has a hidden lease and none of etcd's keys, so they \
              cannot say what etcd's client would find",
         ),
         Condition::Present(..)

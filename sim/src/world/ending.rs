@@ -129,7 +129,7 @@ impl World {
         for member in self.members() {
             self.count_disk_failures(member, self.machines.storage(member).disk().take_met());
         }
-        self.run.end();
+        self.run.end(self.scenario.duration);
         self.emit(None, Kind::Ended(&end));
     }
 }

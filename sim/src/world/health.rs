@@ -19,6 +19,15 @@ impl World {
         for part in parts_of(&members) {
             let is_faulty = self.is_faulty(part);
             self.health.record_mut().set_faulty(self.run.now(), part, is_faulty);
+            // A fault of the founder can hold up its wait, or set it back.
+            if let (Some(wait), Part::Process(member) | Part::Disk(member)) =
+                (self.deployment.recovery_wait, part)
+                && is_faulty
+                && self.deployment.founders() == [member]
+            {
+                let until = self.now().saturating_add(wait).saturating_add(SAMPLE_INTERVAL);
+                self.health.record_mut().impair(part, until);
+            }
         }
         if self.scenario.runs_raft_host() {
             self.sample_health(&members);

@@ -9,7 +9,7 @@ use super::parts::agenda::Due;
 use super::{ClientTask, HostAction, World};
 use crate::fault::{Context, EditStore, Effect, Flap, Injector, Load, Registry, Retry, Trigger};
 use crate::judge::Kind;
-use crate::scenario::operation::{Activity, Operation, Procedure, Rebuild, Workload};
+use crate::scenario::operation::{Activity, Operation, Procedure, Workload};
 use crate::scenario::{Fault, Impaired, Injection, Instruction, Span};
 
 pub(super) const LOCKS_NEED_HANDLE: &str =
@@ -69,9 +69,8 @@ impl World {
             Activity::Client(workload) => self.start_workload(member, workload),
             Activity::Admin(procedure) => self.start_procedure(step, member, span, &procedure),
         };
-        if self.record_start(step, member, span, started)
-            && let Activity::Admin(Procedure::Rebuild(Rebuild { dry_run: false, .. })) = what
-        {
+        if self.record_start(step, member, span, started) && what.rebuilds() {
+            self.steps.set_end(step, self.now().saturating_add(self.recovery_wait(member)));
             self.disturb_cluster();
         }
     }
@@ -225,7 +224,7 @@ impl World {
     }
 
     /// Schedules an action as a new step. Returns false if the action is invalid in this scenario.
-    fn add_step(&mut self, parent: usize, action: Instruction) -> bool {
+    pub(super) fn add_step(&mut self, parent: usize, action: Instruction) -> bool {
         let added = self.steps.add(self.now(), &self.scenario, parent, action);
         added.map(|step| self.agenda.plan_and_wake(self.run.now(), Due::Step(step))).is_some()
     }

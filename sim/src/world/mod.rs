@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use lessor::{Config, Instant, MemberId};
+use lessor::{Config, Instant, MemberId, Request};
 
 use self::audit::resources::Levels;
 use self::clients::Clients;
@@ -32,7 +32,7 @@ use crate::judge::{Event, Finding, Kind, Registry, Role, Topic};
 use crate::record::events::Detail;
 use crate::record::recorder::WithRole;
 use crate::record::trace::{Focus, Line};
-use crate::scenario::{Condition, Origin, Script, Start};
+use crate::scenario::{Condition, Instruction, Origin, Script, Start};
 
 mod audit;
 mod clients;
@@ -307,6 +307,9 @@ impl World {
                 Due::HerdClient(_) | Due::Retry(_) if self.run.phase() == Phase::Audit => {}
                 Due::HerdClient(number) => self.run_herd_client(number),
                 Due::Retry(step) => self.retry_step(step),
+                Due::Promote(step, member) => {
+                    self.add_step(step, Instruction::request(Some(member), Request::Promote));
+                }
                 Due::Timeout(call) => self.handle_call_timeout(call),
                 Due::Resume(member, process) => self.resume(member, process),
                 Due::Restart(member, process) => self.end_downtime(member, process),
@@ -334,7 +337,7 @@ impl World {
             self.observers.report_deviation();
             self.observers.recorder_mut().finish(self.run.now());
         }
-        if self.now() >= self.scenario.duration
+        if self.now() >= self.time_up_at()
             && self.run.phase() != Phase::Audit
             && !self.has_ended()
             && !self.clients.awaits_final_checks()
@@ -358,7 +361,7 @@ impl World {
     fn poll_timeout(&self) -> Duration {
         let next =
             self.agenda.poll_timeout().into_iter().chain(self.log.consensus().poll_timeout());
-        let end = (self.run.phase() != Phase::Audit).then_some(self.scenario.duration);
+        let end = (self.run.phase() != Phase::Audit).then(|| self.time_up_at());
         next.chain(end).chain(self.run.until()).min().unwrap_or_default()
     }
 
@@ -414,6 +417,7 @@ impl World {
                 } else {
                     self.faults.outcomes.record_effect(step);
                 }
+                self.discount_idle_role_change(step, to);
                 self.send_request(Caller::Step(step), to, self.steps.request(step), false);
             }
             Some(Task::Fault(fault)) if !fault.kind().is_primitive() => {

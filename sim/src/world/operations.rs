@@ -11,6 +11,7 @@ use super::parts::process::ProcessState;
 use super::{HostAction, World};
 use crate::judge::{Exchange, Kind};
 use crate::model::HostData;
+use crate::model::recovery::retired;
 use crate::scenario::{Fault, FaultKind, Need, PartName};
 
 /// A store from which a cluster can be bootstrapped.
@@ -230,6 +231,11 @@ impl World {
         last
     }
 
+    /// How long a member would wait if the cluster were recovered from it now.
+    pub(super) fn recovery_wait(&self, member: MemberId) -> Duration {
+        self.observers.oracle().agreed_state().recovery_wait(self.config(member))
+    }
+
     /// Checks the store. Unless this is a dry run, all members then end: `founder` bootstraps a new cluster from it, and
     /// the others join with empty disks.
     pub(crate) fn rebuild(
@@ -274,7 +280,9 @@ impl World {
         self.deployment.bootstrap(founder);
         self.scenario.config.salt_ids(self.machines.draw_for_disk());
         self.drain_log();
-        self.restore_log(&stored, data.as_ref());
+        self.restore_log(&retired(stored), data.as_ref());
+        self.deployment.recovery_wait = Some(self.recovery_wait(founder));
+        self.update_health();
         for member in self.members() {
             self.restart(member);
             if member != founder {

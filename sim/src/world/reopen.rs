@@ -11,6 +11,7 @@ use lessor_raft::machine::SavedLog;
 use super::World;
 use crate::env::disk::FaultyDisk;
 use crate::judge::{Finding, PropertyDef};
+use crate::model::recovery::recovered;
 use crate::model::{HostData, text};
 
 /// What a crash image holds.
@@ -73,6 +74,7 @@ impl World {
         let Recovered { stored, data, log, detached } = image.map_err(|error| {
             broken(PropertyDef::S4b, member, format!("would not recover: {error}"))
         })?;
+        let stored = recovered(stored);
         let differs =
             |what| broken(PropertyDef::S4, member, format!("would differ from the log: {what}"));
         let oracle = self.observers.oracle();

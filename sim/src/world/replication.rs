@@ -67,6 +67,7 @@ impl World {
         let member = match note {
             Note::Elected { leader, .. } => {
                 self.faults.election_ends(*leader, true);
+                self.deployment.recovery_wait = None;
                 None
             }
             Note::Deposed { .. } => None,
@@ -212,7 +213,6 @@ impl World {
         let entries = &bridge(&State::default(), term, *applied, snapshot, data);
         let config = &self.scenario.config.clone();
         self.emit(None, Kind::BeganAnew { config, entries });
-        self.restart_clients();
     }
 
     /// The leader of the newest term, once it is promoted.

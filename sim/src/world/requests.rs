@@ -111,10 +111,14 @@ impl World {
         self.send_request(Caller::Step(step), to.filter(|_| !is_local(&request)), request, true);
     }
 
-    /// Ends a step whose request, `sent` at that time, has its last answer.
-    fn end_request(&mut self, step: usize, sent: Duration) {
+    /// Ends a step whose request, `sent` to this member at that time, has its last answer.
+    fn end_request(&mut self, step: usize, member: MemberId, sent: Duration) {
         self.faults.outcomes.fire(sent, step);
-        self.steps.set_end(step, self.now());
+        let promotion = self.steps.time_demoted(step).map(|time| self.now().saturating_add(time));
+        if let Some(at) = promotion {
+            self.agenda.plan(at, Due::Promote(step, member));
+        }
+        self.steps.set_end(step, promotion.unwrap_or(self.now()));
         self.check_answer(step);
         self.follow_story();
     }
@@ -260,7 +264,7 @@ impl World {
                 } else if !self.has_ended() {
                     let done = answer.is_ok().then(|| (step, self.now()));
                     self.observers.fulfilment_mut().succeeded.extend(done);
-                    self.end_request(step, sent);
+                    self.end_request(step, member, sent);
                 }
             }
             Caller::Client(client, id) => self.client_answered(client, id, answer.clone()),
@@ -310,7 +314,7 @@ impl World {
                 if self.steps.handle_timeout(step, member) {
                     self.agenda.plan(self.now(), Due::Retry(step));
                 } else {
-                    self.end_request(step, sent);
+                    self.end_request(step, member, sent);
                 }
             }
         }

@@ -101,6 +101,8 @@ impl World {
         process.replace_start(Start::Loaded { applied, digest, id_salt });
         if self.deployment.complete_restore() {
             self.restore_log(stored, data);
+            // No recovery is announced, so only this ends the locks that the backup lacks.
+            self.restart_clients();
         }
         let is_edited = self.machines.storage(member).medium() == Medium::Edited;
         self.starts_from(member, stored);

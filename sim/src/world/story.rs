@@ -6,6 +6,7 @@ use lessor::MemberId;
 
 use super::World;
 use super::parts::agenda::{Due, Slot};
+use super::parts::expectations::Tracked;
 use crate::record::fulfilment::Times;
 use crate::scenario::trigger::RoleFilter;
 use crate::scenario::variables::Selector;
@@ -159,7 +160,7 @@ impl World {
         (outcome.had_effect() || !waits).then_some(outcome.began)
     }
 
-    fn over_at(&self, number: usize) -> Option<Duration> {
+    pub(super) fn over_at(&self, number: usize) -> Option<Duration> {
         let step = &self.scenario.steps[number];
         let ends_by_itself = step.downtime.is_none() && !step.action.is_request();
         let struck = self.struck_at(number).filter(|_| ends_by_itself);
@@ -272,6 +273,21 @@ impl World {
         for time in times.chain([&mut self.scenario.duration]).filter(|time| **time >= from) {
             *time += by;
         }
+    }
+
+    /// When the scenario's time is up: at its duration, or else once its steps are over and its checks are settled. The
+    /// final conditions of a user's program are checks too.
+    pub(super) fn time_up_at(&self) -> Duration {
+        let Script { duration, ends_early, ref ending, ref steps, .. } = self.scenario;
+        let is_settled = ends_early
+            && ending.is_none()
+            && !self.clients.are_of_user()
+            && self.expectations.is_watching
+            && self.steps.are_answers_checked()
+            && self.expectations.all().iter().all(Tracked::is_settled);
+        let latest = |end: Duration, step| Some(end.max(self.over_at(step)?));
+        let over = is_settled.then(|| (0..steps.len()).try_rfold(Duration::ZERO, latest));
+        over.flatten().map_or(duration, |over| over.min(duration))
     }
 
     /// The times that the run has given the scenario, if any was not fixed.

@@ -69,8 +69,10 @@ fn scenarios_load() {
 #[test]
 fn each_schema_keeps_its_keys_and_its_run() {
     use Verdict::{Clean, Safety, Vacuous};
-    let verdicts =
-        [Clean, Clean, Clean, Vacuous, Vacuous, Safety, Vacuous, Safety, Safety, Safety, Clean];
+    let verdicts = [
+        Clean, Clean, Clean, Vacuous, Vacuous, Safety, Vacuous, Safety, Safety, Safety, Clean,
+        Clean,
+    ];
     assert_eq!(verdicts.len() as u64, SCHEMA);
     for (schema, verdict) in (1..).zip(verdicts) {
         let path = Release("").fixture(&format!("scenario-{schema}.toml"));

@@ -11,7 +11,7 @@ use crate::file_campaign::Directory;
 use crate::roles::{clean, replay};
 
 const CLEAN: &str =
-    "schema = 11\nlog.name = 'local'\nstep = [{ grant = { lease = 7, ttl = '5s' } }]\n";
+    "schema = 12\nlog.name = 'local'\nstep = [{ grant = { lease = 7, ttl = '5s' } }]\n";
 
 /// A file that misses its expectation.
 fn missed(leases: u32) -> String {
@@ -95,7 +95,7 @@ fn full_disk_keeps_the_old_result_and_the_verdict() {
 }
 
 /// One seed of this takes many minutes.
-const LONG: &str = "schema = 11\nduration = '30d'\n";
+const LONG: &str = "schema = 12\nduration = '30d'\n";
 
 /// Starts a command behind `prefix`, and sends it the signals once it has printed `cue`. Returns its exit code.
 fn signalled(
@@ -221,13 +221,13 @@ fn large_foreign_file_is_refused_unread() {
 
 #[test]
 fn load_goes_on_to_the_end() {
-    let text = "schema = 11\nlog.name = 'local'\nstore = 'journal'\nduration = '29s'\n\
+    let text = "schema = 12\nlog.name = 'local'\nstore = 'journal'\nduration = '29s'\n\
         step = [{ at = '0s', load = { lease = 7, every = '2ms', keys = 2, key_bytes = 0 } },\n\
         { at = '27s', detach = { lease = 7, items = ['7/1/'] } }]\nexpect = [{ at = '28s', item = '7/1/', holder = 7 }]";
     clean(text, 0);
 }
 
-const STANDARD: &str = "schema = 11\nlog.name = \"modelled\"\n\
+const STANDARD: &str = "schema = 12\nlog.name = \"modelled\"\n\
     herd = [{ name = \"Web_1\", leases = 2, ttl = \"10s\", renew_every = \"3s\", writes = true }]\n\
     step = [{ slow-disk = { member = \"leader\", by = \"20ms\", for = \"1m30s\" } }]\n";
 
@@ -279,7 +279,7 @@ fn mistake_names_its_cause() {
 
 #[test]
 fn work_past_the_budget_is_refused() {
-    let file = |body: &str| format!("schema = 11\n{body}");
+    let file = |body: &str| format!("schema = 12\n{body}");
     for body in [
         "herd = [{ leases = 1000000, ttl = '10s', items = 1000000 }]",
         "herd = [{ leases = 1000000, ttl = '1d' }]",
@@ -294,7 +294,7 @@ fn work_past_the_budget_is_refused() {
         let here = Directory::with(&[("x.toml", &file(body))]);
         let error = here.sim("run x.toml", 2);
         assert!(error.contains("the limit is 100000000; reduce"), "{error}");
-        assert!(here.sim("replay x.toml --scenario", 0).contains("schema = 11"));
+        assert!(here.sim("replay x.toml --scenario", 0).contains("schema = 12"));
     }
     let load = |body| Testbed::new().validate(&Script::from_toml("x", &file(body)).unwrap());
     load("herd = [{ leases = 1000000, ttl = '30s', client = 'etcd' }]").unwrap();

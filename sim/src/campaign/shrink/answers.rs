@@ -6,7 +6,7 @@ use lessor::Request;
 
 use crate::record::report::Report;
 use crate::record::trace::Line;
-use crate::scenario::{AnswerKind, Instruction, Script};
+use crate::scenario::{ExpectedAnswer, Instruction, Script};
 
 /// A fix may delay a response by this much, such as by an fsync.
 const MARGIN: Duration = Duration::from_millis(10);
@@ -35,7 +35,7 @@ pub(crate) fn add_answers(scenario: &mut Script, report: &Report, other_seeds: &
         let is_stable =
             other_seeds.iter().all(|it| it.trace.fulfilment.succeeded.contains_key(&position));
         if is_write && is_stable && done < wrong_at && !report.trace.lines().iter().any(races) {
-            expected.get_or_insert(AnswerKind::Ok);
+            expected.get_or_insert(ExpectedAnswer::OK);
         }
     }
 }

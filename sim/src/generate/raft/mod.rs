@@ -130,6 +130,11 @@ fn operate(draw: &mut Draw, scenario: &mut Script) {
     scenario.config.own.clear();
     scenario.config.all =
         Config::default().with_hash_key(0).with_chunk_size(scenario.config.all.chunk_size);
+    if scenario.steps.iter().filter_map(|it| it.action.operation()).any(|it| it.what.rebuilds()) {
+        // The default wait would outlast the episodes that follow.
+        let seconds = Draw::stream(scenario.seed, "lock-ttl").below(3);
+        scenario.config.all.lock_ttl = Some(Duration::from_secs(seconds.into()));
+    }
     scenario.clocks.members.truncate(members.into());
     scenario.disks.latency = draw.span_ms(1, 5);
     scenario.network = NetworkSettings {

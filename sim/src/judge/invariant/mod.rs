@@ -156,7 +156,7 @@ fn guaranteed_by(state: &State, request: &Request, response: &Response) -> Optio
 
 /// How much time a lease has after a promotion, besides the extension.
 fn left(lease: &crate::model::Lease) -> Duration {
-    lease.remaining.unwrap_or(lease.ttl).as_duration()
+    lease.checkpoint().unwrap_or(lease.ttl).as_duration()
 }
 
 #[cfg(test)]

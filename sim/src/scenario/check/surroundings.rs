@@ -59,8 +59,9 @@ pub(super) fn rate(name: &str, ppm: &Spanned<i32>) -> Result<i32, Diagnostic> {
 fn config(file: &file::Config, default: &Config) -> Config {
     let or = |span: Option<Span>, default| span.map_or(default, |span| span.0);
     // The ID salt stays that of the simulated store, which has none.
-    default
-        .clone()
+    let mut config = default.clone();
+    config.lock_ttl = file.lock_ttl.map(|span| span.0).or(default.lock_ttl);
+    config
         .with_min_ttl(file.min_ttl.map_or(default.min_ttl, |span| span.0.into()))
         .with_revoke_rate(file.revoke_rate.unwrap_or(default.revoke_rate))
         .with_retry_interval(

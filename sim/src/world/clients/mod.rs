@@ -107,6 +107,15 @@ impl Clients {
         self.all.iter().filter(|client| client.is_up()).count()
     }
 
+    /// When the last client of a user's program has returned, if all have.
+    pub(crate) fn left_at(&self) -> Option<Duration> {
+        if !self.are_of_user || self.running() > 0 {
+            return None;
+        }
+        let times = (0..self.all.len()).map(|client| self.life(client, |life| life.returned_at));
+        times.collect::<Option<Vec<_>>>()?.into_iter().max()
+    }
+
     /// Reads or updates the record of a client's processes.
     pub(crate) fn life<T>(&self, client: usize, access: impl FnOnce(&mut Life) -> T) -> T {
         let mut summary = self.summary.lock().unwrap_or_else(PoisonError::into_inner);

@@ -13,11 +13,12 @@ use super::parts::expectations::{Availability, Stage};
 use super::parts::roles::Vacant;
 use super::roles::ROLES_NEED_TAP;
 use crate::judge::{Kind, Subject, Topic};
-use crate::model::text;
+use crate::model::{State, text};
 use crate::record::fulfilment::{Actual, Miss, Service};
 use crate::scenario::variables::Selector;
-use crate::scenario::{AnswerKind, Condition, LockHolders, ScriptExpect};
+use crate::scenario::{AnswerKind, Condition, LockHolders, Need, ScriptExpect};
 
+mod relevance;
 mod state;
 mod timing;
 mod vacuity;
@@ -57,11 +58,12 @@ impl World {
         if let Some(guarantees) = &self.expectations.guarantees {
             self.observers.note_lapse(self.run.now(), || Some(guarantees.first_lapse()?.lease));
         }
-        let holders = &self.observers.oracle().furthest_stored().holders;
+        let State { holders, host, .. } = self.observers.oracle().furthest_stored();
         for tracked in self.expectations.iter_mut() {
-            tracked.unseen.retain(|item| !holders.contains_key(item));
+            tracked.unseen.retain(|item| !holders.contains_key(item) && !host.has(item));
         }
         for number in 0..self.expectations.all().len() {
+            self.watch_subject(number);
             if self.expectations[number].is_watched() {
                 self.watch(number);
             }
@@ -126,6 +128,12 @@ impl World {
     fn why_unobservable(&self, condition: &Condition) -> Option<&'static str> {
         if condition.reads_store() && !self.parts().follows_members() {
             Some("only the tap shows a member's store; use a request with an `answer`")
+        } else if matches!(condition, Condition::Key(..))
+            && !(self.scenario.offers(&[Need::HostData]) && self.parts().uses_store())
+        {
+            Some(
+                "only the store \"redb-keys\" and `host` steps have keys; use one, or ask about the `item`",
+            )
         } else if matches!(condition, Condition::Primary | Condition::OtherPrimary)
             && !self.shows_roles()
         {
@@ -203,6 +211,7 @@ impl World {
         self.observers.fulfilment_mut().met.insert(expect.id());
         let lease = expect.condition.lease();
         self.emit(None, Kind::Expected { found: &found, met: true, line: expect.line, lease });
+        self.count_faults(number, self.now());
         // The trace must not depend on this, because a saved file lacks some of the reasons.
         if let Some(why) = self.why_unasked(number) {
             self.skip(number, &why);
@@ -213,7 +222,7 @@ impl World {
         let expect = &self.expectations[number].expect;
         let mut lease = expect.condition.lease();
         let subjects = match &expect.condition {
-            Condition::Holder(item, _) => vec![Subject::item(item)],
+            Condition::Holder(item, _) | Condition::Key(item, _) => vec![Subject::item(item)],
             Condition::Lock(lock, _) => vec![Subject::item(lock), Subject::Topic(Topic::Expiry)],
             Condition::Primary | Condition::OtherPrimary => vec![Subject::Topic(Topic::Role)],
             Condition::Lapsed(_) => {
@@ -256,30 +265,37 @@ impl World {
             contenders,
             has_subject: self.missing_subject(number).is_none(),
         };
-        self.record_miss(miss, subjects);
+        let hint = self.hint_at_expiry(expect);
+        self.record_miss(miss, hint, subjects);
     }
 
     /// Compares a step's final response with the one that it expects, if any.
     pub(super) fn check_answer(&mut self, step: usize) {
         let Some((id, expected, answer)) = self.steps.take_answer(step) else { return };
-        if answer == expected {
+        self.expectations.answered_at = Some(self.now());
+        if expected.is_met_by(answer) {
+            // The file may state that no member serves the request.
+            if self.faults.outcomes.get(step).is_some() {
+                self.faults.outcomes.record_effect(step);
+            }
             self.observers.fulfilment_mut().met.insert(id);
             return;
         }
         let request = self.steps.request(step);
+        let which = if expected.is_negated { "another answer than" } else { "the answer" };
         let miss = Miss {
             id,
             line: self.scenario.steps[step].line,
             at: self.now(),
             lease: request.lease(),
-            expected: format!("the answer {}", expected.word()),
+            expected: format!("{which} {}", expected.kind.word()),
             found: format!("{request} was answered {}", answer.word()),
             actual: Actual::Answer(answer),
             service: self.service(),
             contenders: BTreeSet::new(),
             has_subject: request.lease().is_some_and(|id| self.observers.oracle().was_granted(id)),
         };
-        self.record_miss(miss, vec![Subject::Topic(Topic::Response)]);
+        self.record_miss(miss, None, vec![Subject::Topic(Topic::Response)]);
     }
 
     /// Checks the expected numbers of expired leases per interval.
@@ -296,6 +312,7 @@ impl World {
             return;
         };
         self.observers.fulfilment_mut().met.insert(id);
+        self.count_faults(number, to);
         while start < to {
             let end = (start + every).min(to);
             let expired = self.observers.oracle().expired().values();
@@ -321,9 +338,11 @@ impl World {
         }
     }
 
-    fn record_miss(&mut self, miss: Miss, subjects: Vec<Subject>) {
+    fn record_miss(&mut self, mut miss: Miss, hint: Option<String>, subjects: Vec<Subject>) {
         let Miss { line, lease, ref found, .. } = miss;
         self.emit(None, Kind::Expected { found, met: false, line, lease });
+        // The trace lacks the hint, which a file with fixed times would not get.
+        miss.found.extend(hint);
         self.observers.add_miss(miss, subjects);
     }
 
@@ -341,6 +360,7 @@ impl World {
                 self.skip(number, &why);
             }
         }
+        self.discount_steps();
         self.expectations.is_watching = false;
         if self.allows_faults()
             || self.scenario.ending.as_ref().is_none_or(|it| self.has_fault_after(it.at))

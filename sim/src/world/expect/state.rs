@@ -1,11 +1,11 @@
 //! Reads the state that a condition is about.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
-use lessor::{Instant, LeaseId, MemberId};
+use lessor::{Instant, Item, LeaseId, MemberId};
 
 use crate::model::State;
 use crate::record::fulfilment::{Actual, Share};
@@ -37,6 +37,10 @@ impl World {
                     None => holder.map(|id| self.absence_of(id)),
                 }
             }
+            Condition::Key(item, present) => match self.has_key(item, member) {
+                true => (!present).then_some(Actual::Different),
+                false => present.then_some(Actual::Absent),
+            },
             Condition::Leases(count) => {
                 let found = self.store_of(member).map_or(0, |state| state.leases.len());
                 let have_expired =
@@ -71,6 +75,26 @@ impl World {
                 unreachable!("the condition is not on state")
             }
         }
+    }
+
+    /// Whether the host of a member, by default of the leader, has this key.
+    pub(super) fn has_key(&self, key: &Item, member: Option<MemberId>) -> bool {
+        let table =
+            member.or(self.default_member()).and_then(|it| self.expectations.host_keys.get(&it));
+        table.is_some_and(|keys| keys.contains(key))
+            || self.store_of(member).is_some_and(|state| state.host.has(key))
+    }
+
+    /// The keys of the host's table that expectations name.
+    pub(crate) fn expected_keys(&self) -> Vec<Item> {
+        let conditions = self.scenario.expects.iter().map(|expect| &expect.condition);
+        let of_keys = conditions.filter(|it| matches!(it, Condition::Key(..)));
+        of_keys.flat_map(Condition::items).cloned().collect()
+    }
+
+    /// Records which of those a member's table has.
+    pub(crate) fn keys_found(&mut self, member: MemberId, keys: BTreeSet<Item>) {
+        self.expectations.host_keys.insert(member, keys);
     }
 
     pub(super) fn absence_of(&self, lease: LeaseId) -> Actual {

@@ -3,7 +3,7 @@
 use lessor::Request;
 
 use super::wording::clients;
-use crate::scenario::{Condition, LockHolders, ScriptExpect, ScriptStep, Start};
+use crate::scenario::{Condition, LockHolders, ScriptExpect, ScriptStep, Start, attaches};
 use crate::world::World;
 use crate::world::parts::expectations::Tracked;
 
@@ -34,14 +34,6 @@ impl World {
         if let Some((_, step)) = self.begun_faults().find(is_cut) {
             return Some(format!(
                 "the ending cut {} short; leave out the `at` of the ending",
-                name(step)
-            ));
-        }
-        if let Condition::Lapsed(_) | Condition::Leases(_) = condition
-            && let Some(step) = self.scenario.steps.iter().find(|step| step.is_early)
-        {
-            return Some(format!(
-                "{} came before all clients were running; leave out its `at`",
                 name(step)
             ));
         }
@@ -89,11 +81,7 @@ impl World {
                     |it| matches!(*it, Request::Grant { id: own, .. } if own == Some(id)),
                 )
         };
-        let is_attached = |item| {
-            self.steps.states_answer(|it| {
-                matches!(it, Request::Attach { items, .. } | Request::Claim { items, .. } if items.contains(item))
-            })
-        };
+        let is_attached = |item| self.steps.states_answer(|it| attaches(it, item));
         let lease = condition.lease().filter(|id| self.parts().follows_log() && !is_granted(*id));
         let item = unseen.iter().find(|item| !is_attached(item));
         let subject =

@@ -1,11 +1,13 @@
 //! What an expectation wants and what it finds, in words.
 
+use std::collections::BTreeSet;
 use std::fmt::Display;
+use std::time::Duration;
 
 use lessor::{LeaseId, MemberId};
 
 use crate::model::text;
-use crate::scenario::{Condition, LockHolders, ScriptExpect, Span};
+use crate::scenario::{Condition, Herd, LockHolders, ScriptExpect, Span, Start};
 use crate::world::World;
 use crate::world::parts::guarantees::{Lapse, Renewer};
 
@@ -25,6 +27,9 @@ impl World {
             Condition::Holder(item, _) => {
                 let holder = state.and_then(|state| state.holders.get(item));
                 format!("{item} is held by {}", one_or_no("lease", holder))
+            }
+            Condition::Key(key, _) => {
+                format!("the key {key} is {}", presence(self.has_key(key, member)))
             }
             Condition::Leases(_) => {
                 format!("there are {} leases", state.map_or(0, |state| state.leases.len()))
@@ -65,6 +70,31 @@ impl World {
             }
         }
     }
+
+    /// Says so if a missed expectation would be met once the leases that nothing renews have expired.
+    pub(super) fn hint_at_expiry(&self, expect: &ScriptExpect) -> Option<String> {
+        let Start::AfterEnd(_) = expect.start else { return None };
+        let state = self.store_of(expect.member)?;
+        #[expect(clippy::wildcard_enum_match_arm, reason = "an expiry brings only an absence")]
+        let leases = match &expect.condition {
+            Condition::Present(id, false) => BTreeSet::from([*id]),
+            Condition::Holder(item, None) | Condition::Key(item, false) => {
+                [*state.holders.get(item)?].into()
+            }
+            Condition::Leases(0) => state.leases.keys().copied().collect(),
+            _ => return None,
+        };
+        let is_renewed = |id: &LeaseId| self.scenario.herd_of(*id).is_some_and(Herd::renews);
+        let primary = self.running_primary().filter(|_| !leases.iter().any(is_renewed))?;
+        let deadlines = self.observers.oracle().latest_deadlines(primary);
+        let (id, deadline) =
+            deadlines.filter(|(id, _)| leases.contains(id)).max_by_key(|it| it.1)?;
+        let left = deadline.saturating_since(self.clock(primary).read(self.now()));
+        let left = Span(Duration::from_secs(left.as_secs() + 1));
+        Some(format!(
+            "; lease {id} has up to {left} left; to ask whether it expires, add `eventually = true` and state no time"
+        ))
+    }
 }
 
 /// What an expectation wants, as the object of "expected".
@@ -75,6 +105,7 @@ pub(super) fn wanted(ScriptExpect { condition, member, .. }: &ScriptExpect) -> S
         Condition::Holder(item, holder) => {
             format!("{} to hold {item}", one_or_no("lease", *holder))
         }
+        Condition::Key(key, present) => format!("the key {key} to be {}", presence(*present)),
         Condition::Leases(count) => format!("{count} leases"),
         Condition::Primary => format!("{} to be primary", one_or_no("member", *member)),
         Condition::OtherPrimary => member

@@ -36,6 +36,8 @@ pub(crate) enum Due {
     HerdClient(usize),
     /// The request of a step goes to another member.
     Retry(usize),
+    /// The `for` of this step's demotion of a member is over.
+    Promote(usize, MemberId),
     /// A client's request times out.
     Timeout(u64),
     /// The member's paused process resumes, if it still has this number.

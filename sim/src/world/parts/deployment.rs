@@ -29,6 +29,8 @@ pub(crate) struct Deployment {
     has_new_address: bool,
     /// Whether the next store that opens defines the log.
     is_restoring: bool,
+    /// How long the founder of a rebuilt cluster waits for lock holders, until it is elected.
+    pub(crate) recovery_wait: Option<Duration>,
 }
 
 impl Deployment {
@@ -44,6 +46,7 @@ impl Deployment {
             moves: BTreeMap::new(),
             has_new_address: true,
             is_restoring: false,
+            recovery_wait: None,
         }
     }
 

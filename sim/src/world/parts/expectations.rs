@@ -1,12 +1,13 @@
 //! The expectations of a run, and what they need to know of its past.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Index, IndexMut, Range};
 use std::time::Duration;
 
-use lessor::Item;
+use lessor::{Item, MemberId};
 
 use super::guarantees::Guarantees;
-use crate::scenario::{Condition, Script, ScriptExpect};
+use crate::scenario::{Condition, Script, ScriptExpect, Start};
 
 #[derive(Default)]
 pub(crate) struct Expectations {
@@ -18,6 +19,12 @@ pub(crate) struct Expectations {
     /// Since when the leader has been paused, or without a quorum.
     pub(crate) quorum_lost_at: Option<Duration>,
     pub(crate) availability: Availability,
+    /// The keys that each member has in its host's table, among those that expectations name.
+    pub(crate) host_keys: BTreeMap<MemberId, BTreeSet<Item>>,
+    /// The steps whose faults have been in effect while the subject of a later check was live.
+    pub(crate) exercised: BTreeSet<usize>,
+    /// When the last `answer` was checked.
+    pub(crate) answered_at: Option<Duration>,
 }
 
 /// An expectation, whose member is resolved once it is due.
@@ -32,6 +39,8 @@ pub(crate) struct Tracked {
     pub(crate) contenders: usize,
     /// The items of the condition that no lease has held so far.
     pub(crate) unseen: Vec<Item>,
+    /// For a condition on clients: from when the first has contended or renewed until the last has stopped.
+    pub(crate) live: Option<Range<Duration>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -65,6 +74,7 @@ impl Expectations {
             gaps: Vec::new(),
             contenders: 0,
             unseen: expect.condition.items().to_vec(),
+            live: None,
         };
         let counts_lapses =
             scenario.expects.iter().any(|it| matches!(it.condition, Condition::Lapsed(_)));
@@ -92,6 +102,23 @@ impl Tracked {
             Some(open) if is_true => open.end = now,
             None if !is_true => self.gaps.push(now..Duration::MAX),
             Some(_) | None => {}
+        }
+    }
+
+    pub(crate) fn observe_subject(&mut self, now: Duration, is_live: bool) {
+        if is_live {
+            self.live.get_or_insert(now..now).end = Duration::MAX;
+        } else if let Some(live) = &mut self.live {
+            live.end = live.end.min(now);
+        }
+    }
+
+    /// Whether the rest of the run can add nothing. After a missed deadline it tells how late the condition came true.
+    pub(crate) fn is_settled(&self) -> bool {
+        match self.stage {
+            Stage::Waiting | Stage::Due => false,
+            Stage::Overdue => !self.is_timed || matches!(self.expect.start, Start::AfterEnd(_)),
+            Stage::Done => true,
         }
     }
 

@@ -88,6 +88,11 @@ impl Guarantees {
         !self.clients.is_empty()
     }
 
+    /// Whether a built-in client, or one of an application, relies on a lease now.
+    pub(crate) fn is_held_by_client(&self) -> bool {
+        matches!(self.ends.last_key_value(), Some(((Renewer::Client(_), _), _)))
+    }
+
     /// Each client that has had a guarantee, its lease, and whether it has lapsed.
     pub(crate) fn clients(&self) -> impl Iterator<Item = (Renewer, LeaseId, bool)> {
         self.clients

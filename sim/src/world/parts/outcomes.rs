@@ -30,11 +30,17 @@ pub(crate) struct Outcome {
     required: Option<String>,
     /// Why the step has had no effect, if it has none.
     reason: Option<String>,
+    /// Whether the step has taken place, but not as its file means it.
+    is_discounted: bool,
 }
 
 impl Outcome {
     pub(crate) fn had_effect(&self) -> bool {
         self.count.effective > 0
+    }
+
+    pub(crate) fn counts(&self) -> bool {
+        self.had_effect() && !self.is_discounted
     }
 }
 
@@ -57,6 +63,7 @@ impl Outcomes {
             armed_at: None,
             required: None,
             reason: None,
+            is_discounted: false,
         });
     }
 
@@ -106,12 +113,18 @@ impl Outcomes {
         self.explain(step, reason);
     }
 
+    /// Reports a step with this line and reason, even if it has an effect.
+    pub(crate) fn discount(&mut self, step: usize, line: &str, reason: &str) {
+        self.require_because(step, line, reason);
+        self.of(step).is_discounted = true;
+    }
+
     pub(crate) fn explain(&mut self, step: usize, reason: &str) {
         self.of(step).reason = Some(reason.to_owned());
     }
 
     pub(crate) fn reasons(&self) -> impl Iterator<Item = (usize, &str)> {
-        let idle = self.steps.iter().filter(|outcome| !outcome.had_effect());
+        let idle = self.steps.iter().filter(|outcome| !outcome.counts());
         idle.filter_map(|outcome| Some((outcome.step, outcome.reason.as_deref()?)))
     }
 
@@ -123,8 +136,11 @@ impl Outcomes {
         self.steps.iter()
     }
 
-    pub(crate) fn without_effect(&self) -> impl Iterator<Item = &String> {
-        let idle = self.steps.iter().filter(|outcome| !outcome.had_effect());
+    pub(crate) fn without_effect(
+        &self,
+        is_excused: impl Fn(usize) -> bool,
+    ) -> impl Iterator<Item = &String> {
+        let idle = self.steps.iter().filter(move |it| !it.counts() && !is_excused(it.step));
         idle.flat_map(|outcome| &outcome.required).chain(&self.others)
     }
 

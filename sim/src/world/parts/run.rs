@@ -15,8 +15,8 @@ pub(crate) struct Run {
     fork: Option<Fork>,
     has_forked: bool,
     audit: Option<Audit>,
-    /// When the audit ended.
-    audited_until: Option<Duration>,
+    /// When the run ended, if that was before or after the scenario's duration.
+    ended_at: Option<Duration>,
 }
 
 /// A time after which a run continues with another RNG seed.
@@ -101,14 +101,14 @@ impl Run {
         self.phase = Phase::Over;
     }
 
-    pub(crate) fn end(&mut self) {
-        self.audited_until = self.audit.is_some().then_some(self.now);
+    pub(crate) fn end(&mut self, duration: Duration) {
+        self.ended_at = (self.audit.is_some() || self.now < duration).then_some(self.now);
         self.phase = Phase::Over;
         self.until = None;
     }
 
     /// When the run ended, unless it did so at the scenario's duration or with a violation.
     pub(crate) fn ended_at(&self) -> Option<Duration> {
-        self.until.or(self.audited_until)
+        self.until.or(self.ended_at)
     }
 }

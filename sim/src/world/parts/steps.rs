@@ -10,7 +10,9 @@ use crate::env::lessee::{self, Whom};
 use crate::env::rotation::Rotation;
 use crate::scenario::operation::Operation;
 use crate::scenario::variables::Variables;
-use crate::scenario::{AnswerKind, ExpectId, Fault, Injection, Instruction, Script, ScriptStep};
+use crate::scenario::{
+    AnswerKind, ExpectId, ExpectedAnswer, Fault, Injection, Instruction, Script, ScriptStep,
+};
 
 pub(crate) struct Steps {
     /// The scenario's steps, followed by those that injectors have added.
@@ -141,7 +143,7 @@ impl Steps {
                 self.answers.insert(step, AnswerKind::None);
                 let is_persistent =
                     self.retries_by_default && step < self.original && member.is_none();
-                if *expected == Some(AnswerKind::None) && timeout.is_none() {
+                if expected.is_some_and(|it| it.kind == AnswerKind::None) && timeout.is_none() {
                     self.ends.insert(step, now);
                 } else if let Some(timeout) = timeout.or(is_persistent.then_some(default_timeout)) {
                     let target = member.map_or(Whom::Leader, Whom::Member);
@@ -182,6 +184,12 @@ impl Steps {
         self.retries_by_default && step < self.original && self.is_retried(step)
     }
 
+    /// Whether the run is vacuous if the step's request fails. Without retries, a file allows for failures.
+    pub(crate) fn must_succeed(&self, step: usize) -> bool {
+        let step = &self.all[step];
+        self.retries_by_default && step.position.is_some() && step.answer_id().is_none()
+    }
+
     /// Whether a step of the scenario harms the cluster or a lease, and is not what an expectation is about.
     pub(crate) fn is_optional_harm(&self, step: usize) -> bool {
         let action = &self.all[step].action;
@@ -199,6 +207,11 @@ impl Steps {
     /// Records when a step is over, unless that is known.
     pub(crate) fn set_end(&mut self, step: usize, at: Duration) {
         self.ends.entry(step).or_insert(at);
+    }
+
+    /// How long after its demotion a step promotes the member again.
+    pub(crate) fn time_demoted(&self, step: usize) -> Option<Duration> {
+        self.all[step].downtime.map(|span| span.0)
     }
 
     /// The recipient of the step's next retry.
@@ -240,7 +253,7 @@ impl Steps {
         self.record_answer(step, AnswerKind::Unknown)
     }
 
-    /// Whether a step that expects `ok` has the answer that its retry would get, had an earlier attempt been applied.
+    /// Whether a step that is meant to succeed has the answer that its retry would get, had an earlier attempt been applied.
     fn may_follow_own_success(&self, step: usize, answer: AnswerKind) -> bool {
         let Instruction::Request { request, expected, .. } = &self.all[step].action else {
             no_request()
@@ -251,7 +264,7 @@ impl Steps {
                 | (Request::Revoke { .. }, AnswerKind::NotFound)
         );
         is_repeat
-            && *expected == Some(AnswerKind::Ok)
+            && expected.is_none_or(|it| it.kind == AnswerKind::Ok)
             && self.retries.get(&step).is_some_and(|retry| retry.is_in_doubt)
     }
 
@@ -262,7 +275,7 @@ impl Steps {
             retry.is_in_doubt |= answer == AnswerKind::Unknown;
         }
         self.answers.insert(step, answer);
-        !self.retries_by_default || *expected != Some(answer)
+        !self.retries_by_default || expected.is_none_or(|it| it.kind != answer)
     }
 
     /// The steps whose expected answers are still to be checked.
@@ -270,11 +283,33 @@ impl Steps {
         self.unchecked.iter().copied().collect()
     }
 
+    pub(crate) fn are_answers_checked(&self) -> bool {
+        self.unchecked.is_empty()
+    }
+
+    /// The requests that must succeed and have not, each with its last answer.
+    pub(crate) fn unstated_failures(&self) -> Vec<(usize, AnswerKind)> {
+        let has_failed = |(step, answer): &(usize, AnswerKind)| {
+            let is_read = matches!(
+                self.all[*step].action.as_request(),
+                Some(
+                    Request::Lookup { .. }
+                        | Request::TimeToLive { .. }
+                        | Request::Items { .. }
+                        | Request::LeaseOf { .. }
+                )
+            );
+            let is_served = *answer == AnswerKind::Ok || is_read && *answer == AnswerKind::NotFound;
+            !is_served && self.must_succeed(*step)
+        };
+        self.answers.iter().map(|(step, answer)| (*step, *answer)).filter(has_failed).collect()
+    }
+
     /// Returns a step's expected and last answer, if they are still to be compared.
     pub(crate) fn take_answer(
         &mut self,
         step: usize,
-    ) -> Option<(ExpectId, AnswerKind, AnswerKind)> {
+    ) -> Option<(ExpectId, ExpectedAnswer, AnswerKind)> {
         self.unchecked.take(&step)?;
         let last = self.answers.get(&step).copied().unwrap_or(AnswerKind::None);
         let Instruction::Request { expected, .. } = self.all[step].action else { no_request() };

@@ -212,3 +212,22 @@ async fn work(client: &Client<Vec<String>>, uses_all: bool) -> Result<(), Client
     }
     pending().await
 }
+
+#[test]
+fn fault_after_the_program_is_vacuous() {
+    let directory = tempfile::tempdir().unwrap();
+    let kill = "step = [{ at = '6s', kill = { member = 'leader', for = '1s' } }]";
+    let test = |seconds: u32| {
+        let main = async move |client: Client<()>| {
+            let session = Session::new(client.handle(), 9 * SECOND).await?;
+            client.sleep(seconds * SECOND).await;
+            drop(session);
+            Ok(())
+        };
+        let simulation = Simulation::new(|| ()).clients(["a"], main).seeds(0..2);
+        simulation.regressions(directory.path()).script(script(kill)).try_run()
+    };
+    let failure = test(2).unwrap_err().to_string();
+    assert!(failure.starts_with("vacuous") && failure.contains("was live"), "{failure}");
+    test(8).unwrap();
+}

@@ -37,9 +37,9 @@ fn each_round_draws_anew() {
 
 #[test]
 fn throttled_disk_excuses_a_handover() {
-    let file = "schema = 11\nstep = [{ wait = '7s', stop = { member = 'leader' } },
+    let file = "schema = 12\nstep = [{ wait = '7s', stop = { member = 'leader' } },
         { at = '+1ms', throttle-disk = { member = 'all', bytes_per_second = 1000, for = '10s' } }]";
     assert!(replay(file, 0).violations.is_empty());
-    let calm = clean("schema = 11\nstep = [{ wait = '7s', stop = { member = 'leader' } }]", 0);
+    let calm = clean("schema = 12\nstep = [{ wait = '7s', stop = { member = 'leader' } }]", 0);
     assert_eq!(calm.judged.of("L15"), 1);
 }

@@ -59,7 +59,13 @@ fn vacuous_only_if_an_expectation_is_never_checked() {
             .sim("run a.toml", 6)
             .contains("its lookup was never answered")
     );
-    assert!(fuzz(&edited(&text, "5.5s", "4s..6s"), 8, 0).contains("was not checked in"));
+    // The pause must precede some check, or no seed would count.
+    let early = edited(
+        &edited(&text, "5.5s", "4s..6s"),
+        "}]\nexpect = [",
+        "}]\nexpect = [{ at = '9s', leases = 1 }, ",
+    );
+    assert!(fuzz(&early, 8, 0).contains("was not checked in"));
 }
 
 #[test]

@@ -22,7 +22,10 @@ fn summary_says_what_was_assumed() {
             &format!("{HERD}\nstep = [{{ pause = {{ member = 'all' }} }}]"),
             "within 1s; end at 19s..22s\n",
         ),
-        (&format!("{twice}\nexpect = [{{ within = '40s', leases = 3 }}]"), "end at 46s..53s\n"),
+        (
+            &format!("{twice}\nexpect = [{{ within = '40s', leases = 3 }}]"),
+            "end after the last check\n",
+        ),
         // The TTL is raised to 6 s.
         (
             "log.election_timeout = '4s'\nherd = [{ leases = 1, ttl = '1s', client = 'etcd' }]",
@@ -56,7 +59,7 @@ fn member_that_joins_is_added_to_the_founders() {
     let text = short(&format!(
         "{HERD}\nstep = [{{ join = {{ member = 4 }} }}, {{ leave = {{ member = 'leader' }} }}]\nexpect = [{{ lapsed = 0 }}]"
     ));
-    for text in [&text, &edited(&text, "schema = 10", "schema = 9")] {
+    for text in [&text, &edited(&text, "schema = 12", "schema = 9")] {
         assert!(fuzz(text, 1, 0).contains("assumed: a cluster of 3;"));
     }
     for refused in [format!("{text}\nmembers = 3"), edited(&text, "join", "crash")] {
@@ -201,7 +204,9 @@ fn seed_of_the_file_does_not_change_a_campaign() {
 #[test]
 fn miss_is_brief_and_shows_its_cause() {
     let here = Directory::with(&[("a.toml", &edited(&shipped("failover"), ", pings = true", ""))]);
-    let printed = here.sim("fuzz a.toml --seeds 6", 1);
+    let output = here.sim("fuzz a.toml --seeds 6", 1);
+    let summary = output.split_inclusive('\n').filter(|it| !it.starts_with("lessor-sim: "));
+    let printed = String::from_iter(summary);
     assert!(
         printed.lines().count() <= 30 && printed.matches("expectation failed").count() == 1,
         "{printed}"
@@ -213,7 +218,7 @@ fn miss_is_brief_and_shows_its_cause() {
     let after = |start| printed.split_once(start).unwrap().1.split_whitespace().next().unwrap();
     let saved = after("for example in ");
     for key in [
-        "schema = 11",
+        "schema = 12",
         "members = 3",
         "name = \"raft\"",
         "over = \"10s\"",

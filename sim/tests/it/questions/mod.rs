@@ -13,9 +13,11 @@ mod defaults;
 mod edges;
 mod laws;
 mod moments;
+mod negation;
 mod notes;
 mod plain;
 mod ranges;
+mod relevance;
 mod stories;
 mod traces;
 mod vacuity;
@@ -33,7 +35,7 @@ fn schema_8(body: &str) -> String {
 }
 
 fn short(body: &str) -> String {
-    format!("schema = 10\n{body}")
+    format!("schema = 12\n{body}")
 }
 
 fn on(log: &str, text: &str) -> String {

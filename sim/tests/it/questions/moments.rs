@@ -81,7 +81,11 @@ fn first_fault_comes_while_the_lease_lasts() {
         &["is sent at 1s\n", "0s..1s after the grant in line 2\n"],
     );
     fuzz(
-        &edited(&text, "within = '5s', lease = 7, present = true", "lease = 7, present = false"),
+        &edited(
+            &text,
+            "within = '5s', lease = 7, present = true",
+            "lease = 7, present = false, eventually = true",
+        ),
         4,
         0,
     );
@@ -217,7 +221,7 @@ fn seeds_keep_to_the_printed_moments_and_replay_from_their_files() {
             format!("{{ {at} {} }},\n", action.replace('N', &number.to_string()))
         }));
         let text = format!(
-            "schema = 11\nstep = [\n{steps}]\n{herd}\nmembers = 4\nmay_miss = true\nlog.name = 'modelled'\n\
+            "schema = 12\nstep = [\n{steps}]\n{herd}\nmembers = 4\nmay_miss = true\nlog.name = 'modelled'\n\
              store = 'journal'\nexpect = [{{ leases = 99 }}]"
         );
         let here = Directory::with(&[("a.toml", &text)]);

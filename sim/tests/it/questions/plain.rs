@@ -1,4 +1,4 @@
-//! Questions from the tests of etcd's `lease` package, without any times. Each has one true answer, and its negation.
+//! Questions without any times, the first ones from the tests of etcd's `lease` package. Each has one true answer, and its negation.
 
 use lessor_sim::record::report::Verdict;
 
@@ -11,6 +11,10 @@ const REVOKE: &str = "{ revoke = { lease = 7 } }";
 const OUTAGE: &str = "{ crash = { member = 'all', for = '15s' } }";
 const FAILOVER: &str = "{ crash = { member = 'leader' } }";
 const DEMOTE: &str = "{ demote = {} }";
+const HERD: &str = "herd = [{ leases = 3, ttl = '10s', renew_every = '3s' }]\nEXPECT";
+const LOCK: &str = "{ recipe = { op = 'lock' } }";
+const STANDBY: &str = "{ recipe = { op = 'lock', client = 'app-2' } }";
+const REBUILD: &str = "{ rebuild = { member = 'leader', from_backup = true } }";
 const LOCAL: &str = "log.name = 'local'";
 
 /// Asserts that a file is clean with the first text in place of `?`, and misses an expectation with the second.
@@ -37,7 +41,7 @@ macro_rules! questions {
 questions! {
     grant_creates_a_lease: [GRANT], "EXPECT", ["leases = 1", "leases = 2"];
     id_cannot_be_granted_twice: [GRANT, "{ grant = { lease = 7, ttl = '5s', answer = '?' } }"], "", ["exists", "ok"];
-    lease_expires_with_its_keys: [GRANT, ATTACH], "EXPECT", ["item = 'a', holder = 'none'", "within = '12s', item = 'a', holder = 7"];
+    lease_expires_with_its_keys: [GRANT, ATTACH], "EXPECT", ["item = 'a', holder = 'none', eventually = true", "within = '12s', item = 'a', holder = 7"];
     revoke_deletes_the_keys: [GRANT, RIVAL, ATTACH, REVOKE, "{ lease-of = { item = 'b', answer = '?' } }"], "", ["not-found", "ok"];
     revoke_spares_other_leases: [GRANT, RIVAL, REVOKE], "EXPECT", ["lease = 8, present = true", "lease = 7, present = true"];
     revoked_lease_cannot_be_renewed: [GRANT, REVOKE, "{ renew = { lease = 7, answer = '?' } }"], "", ["not-found", "ok"];
@@ -52,11 +56,45 @@ questions! {
     promotion_restarts_the_ttl: [GRANT, ATTACH, RIVAL, FAILOVER], "EXPECT",
         ["lease = 7, remaining_at_least = '9s'", "lease = 7, remaining_at_most = '8s'"];
     new_primary_renews: [GRANT, FAILOVER, "{ renew = { lease = 7, answer = '?' } }"], "", ["ok", "not-found"];
-    new_primary_expires: [GRANT, FAILOVER], "EXPECT", ["leases = 0", "within = '20s', lease = 7, present = true"];
+    new_primary_expires: [GRANT, FAILOVER], "EXPECT", ["leases = 0, eventually = true", "within = '20s', lease = 7, present = true"];
     demoted_member_refuses_a_renew: [GRANT, DEMOTE, "{ renew = { lease = 7, answer = '?' } }"], LOCAL, ["not-primary", "ok"];
     demoted_member_expires_nothing: [GRANT, DEMOTE], format!("{LOCAL}\nEXPECT"), ["lease = 7, present = true", "lease = 7, present = false"];
     promoted_member_renews_again: [GRANT, DEMOTE, "{ promote = {} }", "{ renew = { lease = 7, answer = '?' } }"], LOCAL, ["ok", "not-primary"];
     recovery_keeps_the_keys: [GRANT, ATTACH, OUTAGE], "EXPECT", ["lease = 7, items = ['a', 'b']", "lease = 7, items = ['a']"];
     recovered_lease_can_be_revoked: [GRANT, OUTAGE, "{ revoke = { lease = 7, answer = '?' } }"], "", ["ok", "not-found"];
     revoked_lease_is_not_recovered: [GRANT, REVOKE, OUTAGE, "{ lookup = { lease = 7, answer = '?' } }"], "", ["not-found", "ok"];
+}
+
+questions! {
+    lease_is_present_after_a_failover: [GRANT, FAILOVER], "EXPECT", ["lease = 7, present = true", "lease = 7, present = false"];
+    lease_is_gone_eventually: [GRANT, FAILOVER], "EXPECT",
+        ["lease = 7, present = false, eventually = true", "lease = 7, present = true, eventually = true"];
+    revoke_ends_only_its_lease: [GRANT, RIVAL, REVOKE], "EXPECT", ["lease = 7, present = false", "lease = 8, present = false"];
+    revoke_leaves_one_lease: [GRANT, RIVAL, REVOKE, OUTAGE], "EXPECT", ["leases = 1", "leases = 0"];
+    revoke_deletes_the_host_key: [GRANT, ATTACH, REVOKE], "EXPECT", ["key = 'a', present = false", "key = 'a', present = true"];
+    host_key_survives_an_outage: [GRANT, ATTACH, OUTAGE], "EXPECT", ["key = 'a', present = true", "key = 'a', present = false"];
+    expiry_deletes_the_host_key: [GRANT, ATTACH], "EXPECT",
+        ["key = 'b', present = false, eventually = true", "key = 'b', present = true, eventually = true"];
+    refused_deletion_leaves_the_key: [GRANT, ATTACH, "{ refuse-deletion = { member = 'all' } }", REVOKE], "EXPECT",
+        ["key = 'a', present = true", "key = 'a', present = false"];
+    written_key_ends_with_its_lease: [GRANT, "{ host = { lease = 7, items = ['k'], payload = 'v' } }", REVOKE], "EXPECT",
+        ["key = 'k', present = false", "key = 'k', present = true"];
+    detached_item_has_no_holder: [GRANT, ATTACH, "{ detach = { lease = 7, items = ['a'] } }"], "EXPECT",
+        ["item = 'a', holder = 'none'", "item = 'b', holder = 'none'"];
+    held_item_cannot_be_claimed: [GRANT, RIVAL, ATTACH, "{ claim = { lease = 8, items = ['a'], answer = ? } }"], "",
+        ["{ not = 'ok' }", "'ok'"];
+    dead_cluster_grants_nothing: ["{ kill = { member = 'all' } }", "{ grant = { ttl = '5s', answer = ? } }"], "",
+        ["{ not = 'ok' }", "'ok'"];
+    renew_is_not_refused_after_a_failover: [GRANT, FAILOVER, "{ renew = { lease = 7, answer = ? } }"], "",
+        ["{ not = 'not-found' }", "'not-found'"];
+    lease_outlives_a_long_demotion: [GRANT, "{ demote = { for = '30s' } }"], format!("{LOCAL}\nEXPECT"),
+        ["lease = 7, present = true", "lease = 7, present = false"];
+    demoted_leader_returns: ["{ demote = { member = 'leader', for = '5s' }, as = 'old' }"], "EXPECT",
+        ["primary = 'old'", "primary = { not = 'old' }"];
+    rebuild_retires_the_lease: [GRANT, REBUILD, "{ renew = { lease = 7, answer = '?' } }"], "", ["not-found", "ok"];
+    rebuild_keeps_the_keys: [GRANT, ATTACH, REBUILD], "EXPECT", ["item = 'a', holder = 7", "item = 'a', holder = 'none'"];
+    rebuild_ends_every_session: [REBUILD], HERD, ["lapsed = 3", "lapsed = 0"];
+    short_outage_ends_no_session: ["{ crash = { member = 'all', for = '1s' } }"], HERD, ["lapsed = 0", "lapsed = 3"];
+    holder_keeps_its_lock_in_a_failover: [LOCK, STANDBY, "{ stop = { member = 'leader' } }"], "EXPECT",
+        ["lock = 'x', holder = 'app-1'", "lock = 'x', holder = 'app-2'"];
 }

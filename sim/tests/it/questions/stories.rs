@@ -16,7 +16,7 @@ fn clean_on_seeds(text: &str) {
 fn lease_survives_a_power_loss_and_still_expires() {
     let text = short(&format!(
         "step = [{GRANT}, {{ crash = {{ member = 'all', for = '2s' }} }}]\n\
-         expect = [{{ lease = 7, present = true }}, {{ lease = 7, present = false }}]"
+         expect = [{{ lease = 7, present = true }}, {{ lease = 7, present = false, eventually = true }}]"
     ));
     clean_on_seeds(&text);
 }

@@ -4,12 +4,12 @@ use lessor_sim::record::report::Verdict;
 
 use super::{Directory, clean, edited, findings, fuzz, replay, short};
 
-const HERD: &str = "herd = [{ leases = 2, ttl = '10s', renew_every = '3s' }]";
-const LOCK: &str = "{ recipe = { op = 'lock', ttl = '4s' } }";
+pub(super) const HERD: &str = "herd = [{ leases = 2, ttl = '10s', renew_every = '3s' }]";
+pub(super) const LOCK: &str = "{ recipe = { op = 'lock', ttl = '4s' } }";
 
 /// Asserts that a file is vacuous for this reason, but clean with `may_miss` or after the `remedy`.
 #[track_caller]
-fn assert_vacuous(body: &str, reason: &str, remedy: [&str; 2]) {
+pub(super) fn assert_vacuous(body: &str, reason: &str, remedy: [&str; 2]) {
     let text = short(body);
     let report = replay(&text, 0);
     assert_eq!(report.verdict(), Verdict::Vacuous, "{:?}", findings(&report));
@@ -62,9 +62,9 @@ fn ending_has_ended_every_hold() {
 #[test]
 fn subject_never_existed() {
     let step = "step = [{ grant = { lease = 7, ttl = '5s' } }, { attach = { lease = 7, items = ['web'] } }]";
-    let lease = format!("{step}\nexpect = [{{ lease = 8, present = false }}]");
+    let lease = format!("{step}\nexpect = [{{ lease = 8, present = false, eventually = true }}]");
     assert_vacuous(&lease, "lease 8 never existed", ["lease = 8", "lease = 7"]);
-    let item = format!("{step}\nexpect = [{{ item = 'wbe', holder = 'none' }}]");
+    let item = format!("{step}\nexpect = [{{ item = 'wbe', holder = 'none', eventually = true }}]");
     assert_vacuous(&item, "never existed", ["wbe", "web"]);
 }
 

@@ -15,6 +15,7 @@ use lessor::{
 
 use crate::judge::Subject;
 use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, PropertyDef, Scene};
+use crate::model::recovery::is_retired;
 use crate::model::text;
 use crate::model::{Applied, Lease};
 use crate::scenario::{PartName, Script};
@@ -141,6 +142,7 @@ impl Linearizability {
         between: (LogIndex, LogIndex),
     ) -> Option<Option<LogIndex>> {
         let exists = |lease: Option<&LeaseRecord>| lease.is_some();
+        let is_renewable = |lease: &LeaseRecord| !is_retired(lease.remaining);
         Some(match (request, answer) {
             (Request::Grant { .. }, Ok(Response::Granted { id, ttl, index })) => {
                 let command = Command::Grant { id: *id, ttl: *ttl };
@@ -149,7 +151,8 @@ impl Linearizability {
             // The lease was granted at that index, or already existed.
             (Request::GrantOnce { request, .. }, Ok(Response::Granted { id, ttl, index })) => {
                 let granted = |lease: Option<&LeaseRecord>| {
-                    *id == request.lease() && lease.is_some_and(|is| is.ttl == *ttl)
+                    *id == request.lease()
+                        && lease.is_some_and(|is| is.ttl == *ttl && is_renewable(is))
                 };
                 self.index_where(*id, only(*index, between), granted)
             }
@@ -179,7 +182,12 @@ impl Linearizability {
                 self.index_where_held(*id, items, *holder, between)
             }
             (Request::Renew { id }, Ok(Response::Renewed { ttl })) => {
-                self.index_where(*id, between, |lease| lease.is_some_and(|is| is.ttl == *ttl))
+                self.index_where(*id, between, |lease| {
+                    lease.is_some_and(|is| is.ttl == *ttl && is_renewable(is))
+                })
+            }
+            (Request::Renew { id }, Err(RequestError::Refused(Error::LeaseNotFound))) => {
+                self.index_where(*id, between, |lease| !lease.is_some_and(is_renewable))
             }
             (
                 Request::Grant { id: Some(id), .. },
@@ -187,7 +195,6 @@ impl Linearizability {
             ) => self.index_where(*id, between, exists),
             (
                 Request::Revoke { id }
-                | Request::Renew { id }
                 | Request::Attach { id, .. }
                 | Request::Detach { id, .. }
                 | Request::Claim { id, .. }

@@ -64,7 +64,7 @@ impl FactCheck for TtlGuarantee {
                 }
                 return match scene.state.leases.get(&id) {
                     None => self.check(scene, id, checks),
-                    Some(lease) => self.check_checkpoint(scene, id, lease.remaining, checks),
+                    Some(lease) => self.check_checkpoint(scene, id, lease.checkpoint(), checks),
                 };
             }
             Fact::Agreed { entry, applied } => {

@@ -12,6 +12,7 @@ use lessor::{Error, Instant, LeaseId, MemberId, Request, RequestError, Term, Tic
 
 use super::earliest::Earliest;
 use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, PropertyDef, Scene};
+use crate::model::Lease;
 
 /// Each primary's timely, undecided renews.
 #[derive(Debug, Default)]
@@ -48,7 +49,8 @@ impl FactCheck for RenewRace {
                 let due = self.earliest.of(scene.member, *id).map(|bound| bound.deadline);
                 let last_timer = self.last_timer.get(&scene.member).copied().unwrap_or_default();
                 let in_time = due.is_some_and(|due| scene.clock.max(last_timer) < due);
-                if in_time && !self.expiring.contains(&renewed) {
+                let is_retired = scene.state.leases.get(id).is_some_and(Lease::is_retired);
+                if in_time && !is_retired && !self.expiring.contains(&renewed) {
                     self.pending.entry(renewed).or_default().push((*ticket, scene.latest));
                     self.leases.insert((scene.member, *ticket), *id);
                 }

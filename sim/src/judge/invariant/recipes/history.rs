@@ -17,6 +17,8 @@ pub(super) struct History {
     /// The arrival that each entry claimed, and for which lease. The entry's index may become its token.
     claims: BTreeMap<LogIndex, (Item, LeaseId)>,
     revoked: BTreeSet<LeaseId>,
+    /// The leases that were granted since the last restore, if there was one. It has ended all other sessions.
+    granted_since_restore: Option<BTreeSet<LeaseId>>,
 }
 
 /// The indexes at which a lease held an item. A delayed copy of a claim gives an item a second tenure.
@@ -36,6 +38,12 @@ impl History {
 
     pub(super) fn is_revoked(&self, lease: LeaseId) -> bool {
         self.revoked.contains(&lease)
+            || self.granted_since_restore.as_ref().is_some_and(|it| !it.contains(&lease))
+    }
+
+    /// Call it after the entries of the restored state.
+    pub(super) fn handle_restore(&mut self) {
+        self.granted_since_restore = Some(BTreeSet::new());
     }
 
     pub(super) fn apply(&mut self, entry: &Entry, applied: &Applied) {
@@ -44,6 +52,10 @@ impl History {
         let holder = match entry.proposal.as_ref().map(|proposal| &proposal.command) {
             Some(Command::Attach { id, .. } | Command::Claim { id, .. }) => Some(*id),
             Some(Command::Host(command)) => command.lease,
+            Some(Command::Grant { id, .. }) => {
+                self.granted_since_restore.iter_mut().for_each(|it| _ = it.insert(*id));
+                None
+            }
             _ => None,
         };
         for item in &applied.items {

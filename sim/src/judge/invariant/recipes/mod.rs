@@ -71,6 +71,7 @@ impl<R: Rule> Checker for Recipe<R> {
             for entry in entries {
                 self.on_agreed(event.now, entry, &state.apply(entry));
             }
+            self.calls.history.handle_restore();
         }
         let Kind::Recipe(client, event) = event.kind else { return Check::skip() };
         let check = match *event {
