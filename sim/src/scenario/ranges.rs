@@ -179,11 +179,14 @@ impl PartialEq for Ranges {
     }
 }
 
-/// Parses a valid file without its seed, which a `Table` may be unable to hold.
-pub(super) fn without_seed(text: &str) -> toml::Table {
-    to_table(spelling::parse(text).expect("the file is valid"))
+/// Parses a valid file into the form that its fingerprint covers.
+pub(super) fn frozen(text: &str) -> toml::Table {
+    let mut document = spelling::parse(text).expect("the file is valid");
+    upgrade::freeze(document.get_mut());
+    to_table(document)
 }
 
+/// Leaves out the seed, which a `Table` may be unable to hold.
 fn to_table(mut document: Spanned<DeTable<'_>>) -> toml::Table {
     document.get_mut().remove("seed");
     serde::Deserialize::deserialize(toml::Deserializer::from(document)).expect("it is a table")

@@ -197,7 +197,7 @@ fn syntax_error_messages() {
         ),
         (
             error("colour = 1"),
-            "x.toml:4: unknown field `colour`; allowed: schema, seed, may_miss, twins, commits_twice, forwards, retries, members, duration, times_from, store, host, deployment, config, log, disk, network, clocks, clock, member, ending, step, herd, expect; see docs/reference/scenarios.md",
+            "x.toml:4: unknown field `colour`; allowed: schema, seed, may_miss, twins, commits_twice, forwards, retries, members, duration, ends_early, times_from, store, host, deployment, config, log, disk, network, clocks, clock, member, ending, step, herd, expect; see docs/reference/scenarios.md",
         ),
         (error("members = 3"), "x.toml:4: this key or table is defined twice; keep one of them"),
         (
@@ -376,7 +376,7 @@ fn invalid_expectations() {
     let cases = [
         (
             "at = \"1s\"",
-            "x.toml:4: an expectation must say what it is about; allowed: lease, item, primary, leases, lock, lapsed, or every to count expiries",
+            "x.toml:4: an expectation must say what it is about; allowed: lease, item, key, primary, leases, lock, lapsed, or every to count expiries",
         ),
         (
             "at = \"1s\"\nprimary = 1\nleases = 3",
@@ -426,8 +426,8 @@ fn invalid_expectations() {
 fn invalid_header() {
     let cases = [
         (
-            "schema = 12\nnew_field = 1",
-            "x.toml:1: the scenario has schema 12, but this version replays schemas 1 to 11; use the lessor-sim that it was written for",
+            "schema = 13\nnew_field = 1",
+            "x.toml:1: the scenario has schema 13, but this version replays schemas 1 to 12; use the lessor-sim that it was written for",
         ),
         ("duration = \"1s\"", "x.toml:1: `schema` is missing; add it, for example schema = 12"),
         (
@@ -446,8 +446,8 @@ fn invalid_header() {
     for (text, expected) in cases {
         assert_eq!(refusal(text), expected);
     }
-    let other = Script::from_toml("x.toml", "schema = 12");
-    assert!(matches!(other, Err(ScenarioError::OtherSchema { found: 12, line: 1, .. })));
+    let other = Script::from_toml("x.toml", "schema = 13");
+    assert!(matches!(other, Err(ScenarioError::OtherSchema { found: 13, line: 1, .. })));
     let wrong = Script::from_toml("x.toml", "schema = ");
     assert!(matches!(wrong, Err(ScenarioError::Invalid { line: 1, .. })));
 }
@@ -661,4 +661,14 @@ fn fingerprint_ignores_the_order_of_keys() {
             "3015c3fd83e7e8bf896bb5f867e101cd"
         );
     }
+}
+
+#[test]
+fn fingerprint_follows_the_meaning() {
+    let fingerprint = |schema, eventually| {
+        let text = format!("schema = {schema}\nexpect = [{{ leases = 0{eventually} }}]");
+        Script::from_toml("x", &text).unwrap().fingerprint()
+    };
+    assert_eq!(fingerprint(11, ""), fingerprint(12, ", eventually = true"));
+    assert_ne!(fingerprint(11, ""), fingerprint(12, ""));
 }

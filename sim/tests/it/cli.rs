@@ -86,9 +86,9 @@ fn invalid_scenario_exits_2() {
 
 #[test]
 fn unsupported_schema_rejected() {
-    let (code, message) = refused("schema = 12\n");
+    let (code, message) = refused("schema = 13\n");
     assert_eq!(code, 125);
-    assert!(message.contains("schema 12, but this version replays schemas 1 to 11"), "{message}");
+    assert!(message.contains("schema 13, but this version replays schemas 1 to 12"), "{message}");
 }
 
 #[test]

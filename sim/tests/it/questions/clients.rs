@@ -176,3 +176,11 @@ fn conflicting_settings_are_refused() {
         assert!(error.starts_with("x:6: ") && error.contains(message), "{error}");
     }
 }
+
+#[test]
+fn guarantee_of_hours_does_not_lapse() {
+    let text = super::short(
+        "log.name = 'local'\nherd = [{ leases = 1, ttl = '6h', renew_every = '2h' }]\nexpect = [{ lapsed = 0 }]",
+    );
+    super::clean(&text, 0);
+}
