@@ -55,12 +55,12 @@ fn unopened() -> String {
     events
 }
 
-fn browser() -> Option<PathBuf> {
+pub(crate) fn browser() -> Option<PathBuf> {
     test_support::machine::requested_program("LESSOR_TEST_BROWSER").map(PathBuf::from)
 }
 
 /// The result of a page's self-test, for a window size and a URL fragment.
-fn self_test(browser: &Path, page: &str, size: &str, link: &str) -> String {
+pub(crate) fn self_test(browser: &Path, page: &str, size: &str, link: &str) -> String {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let file = directory.path().join("run.html");
     fs::write(&file, page).expect("the directory is writable");
@@ -106,7 +106,9 @@ fn timeline_passes_browser_self_test() {
         let page = picture(events);
         // A checksum of all characters, for which the page must decode every line.
         let letters = events.lines().flat_map(str::encode_utf16).map(u64::from).sum::<u64>();
-        for (size, link) in [("1600,1000", "&theme=light"), ("1280,720", "&theme=dark")] {
+        for (size, link) in
+            [("1600,1000", "&theme=light"), ("1280,720", "&theme=dark"), ("390,800", "")]
+        {
             let link = format!("{link}&written={letters}");
             let result = self_test(&browser, &page, size, &link);
             tried_all += &format!("{name}, {size}, {link}: {result}\n");
@@ -159,8 +161,8 @@ fn long_run_bytes_per_event() {
     let events = report.trace.events();
     println!("{bytes} bytes for {events} events");
     assert!(events > 10_000, "only {events}");
-    // The budget is 4 MB for 250,000 events; the page itself takes 80 kB.
-    assert!(bytes < 80_000 + 16 * events, "{bytes} bytes for {events} events");
+    // The budget is 4 MB for 250,000 events; the page itself takes 100 kB.
+    assert!(bytes < 100_000 + 16 * events, "{bytes} bytes for {events} events");
     if let Some(browser) = browser() {
         println!("{}", load_time(&browser, &page));
     }

@@ -207,12 +207,27 @@ fn log(count: u64) -> u64 {
 
 /// Returns `path` relative to the page's directory, or as an absolute path if `page` is absolute or contains `..`.
 fn from(page: &Path, path: &Path) -> PathBuf {
-    let directory = page.parent().unwrap_or(Path::new(""));
-    if page.is_absolute() || directory.components().any(|of| matches!(of, Component::ParentDir)) {
-        return std::path::absolute(path).unwrap_or_else(|_| path.to_path_buf());
+    let mut directory = resolved(page);
+    directory.pop();
+    let path = resolved(path);
+    let mut ancestors = directory.ancestors().enumerate();
+    let found = ancestors.find_map(|(up, shared)| Some((up, path.strip_prefix(shared).ok()?)));
+    found.map_or(path.clone(), |(up, down)| PathBuf::from_iter(vec![".."; up]).join(down))
+}
+
+/// An absolute path without `..`, as a browser would resolve it.
+fn resolved(path: &Path) -> PathBuf {
+    let mut resolved = std::env::current_dir().unwrap_or_default();
+    for component in path.components() {
+        match component {
+            Component::ParentDir => _ = resolved.pop(),
+            Component::CurDir => {}
+            Component::Prefix(_) | Component::RootDir | Component::Normal(_) => {
+                resolved.push(component);
+            }
+        }
     }
-    let up = directory.components().filter(|of| matches!(of, Component::Normal(_)));
-    up.map(|_| "..").collect::<PathBuf>().join(path)
+    resolved
 }
 
 /// Escapes text for HTML.
@@ -291,6 +306,9 @@ mod tests {
         let picture = Path::new("target/x.html");
         assert_eq!(from(Path::new("page.html"), picture), picture);
         assert_eq!(from(Path::new("a/b/page.html"), picture), Path::new("../../target/x.html"));
-        assert!(from(Path::new("../page.html"), picture).is_absolute());
+        let here = std::env::current_dir().unwrap();
+        assert_eq!(from(&here.join("a/page.html"), picture), Path::new("../target/x.html"));
+        let from_parent = Path::new(here.file_name().unwrap()).join(picture);
+        assert_eq!(from(Path::new("../page.html"), picture), from_parent);
     }
 }

@@ -9,6 +9,7 @@ const FONT = 'system-ui, "DejaVu Sans", sans-serif';
 const HEIGHT = { story: 58, disk: 46, why: 52, world: 68, member: 84, lease: 100, herd: 60, client: 64 };
 const HOLD_ROW = 19;
 const MOST_LOCKS = 8;
+const MOST_MESSAGES = 600;
 
 const color = (m) => MEMBER[m] ?? MEMBER[0];
 
@@ -31,8 +32,8 @@ class View {
     const { herds } = this.model.header;
     const ofClients = [...this.model.clients.keys()].sort().map((name) => ({ kind: 'client', name }));
     // A herd's client comes last, and only if its lease has a lane.
-    const isOfHerd = (lane) => herds.some((herd) => lane.name.startsWith(`${herd.name}/`));
-    lanes.push(...ofClients.filter((lane) => !isOfHerd(lane)));
+    const isInHerd = (lane) => herds.some((herd) => lane.name.startsWith(`${herd.name}/`));
+    lanes.push(...ofClients.filter((lane) => !isInHerd(lane)));
     for (const member of this.model.members.values()) {
       lanes.push({ kind: 'member', name: `member ${member.id}`, member });
       // The disk has a lane if the story mentions it, or else after a power cut. A cut that has lost nothing does not count.
@@ -42,9 +43,8 @@ class View {
       if ((told || cut) && member.writings.some((of) => of.done.length)) lanes.push({ kind: 'disk', name: `disk of ${member.id}`, member });
     }
     for (const id of this.shownLeases) lanes.push({ kind: 'lease', name: leaseName(this.model.leases.get(id)), lease: this.model.leases.get(id) });
-    const hasResponses = this.model.bins.some((bin) => Object.keys(bin.counts).some((what) => what.startsWith('told ')));
-    if (herds.length && hasResponses) lanes.push({ kind: 'herd', name: herds.length === 1 ? herds[0].name : 'herds', herds });
-    lanes.push(...ofClients.filter((lane) => isOfHerd(lane) && this.shownLeases.some((id) => lane.name.endsWith(`/${id}`))));
+    if (this.model.responses.size) lanes.push({ kind: 'herd', name: herds.length === 1 ? herds[0].name : 'herds', herds });
+    lanes.push(...ofClients.filter((lane) => isInHerd(lane) && this.shownLeases.some((id) => lane.name.endsWith(`/${id}`))));
     let y = 4;
     for (const lane of lanes) { lane.height ??= HEIGHT[lane.kind]; lane.y = y; y += lane.height + 4; }
     this.lanes = lanes; this.height = y + 8;
@@ -63,7 +63,7 @@ class View {
   }
 
   resize(width, least) {
-    this.width = width;
+    this.width = width = Math.max(width, GUTTER + 100);
     this.shown = Math.max(this.height, least);
     const scale = this.scale = globalThis.devicePixelRatio || 1;
     for (const [name, height] of [['lanes', this.shown], ['overview', 56], ['ruler', 24]]) {
@@ -158,7 +158,7 @@ class View {
   }
 
   world(lane) {
-    this.model.world.bars.slice(0, 40).forEach((b, i) => this.bar(b, lane.y + 2 + i % 2 * 15, 13));
+    this.model.world.bars.forEach((b, i) => this.bar(b, lane.y + 2 + i % 2 * 15, 13));
     const free = [-1e9, -1e9];
     for (const e of this.model.world.notes) {
       const x = this.x(e.t);
@@ -331,13 +331,9 @@ class View {
 
   herd(lane) {
     const g = this.g, wide = this.x(SECOND) - this.x(0);
-    let most = 1;
-    const of = this.model.bins.map((e) => {
-      let ok = 0, bad = 0;
-      for (const [what, count] of Object.entries(e.counts)) if (what.startsWith('told ')) { if (what.endsWith(' ok') && !what.endsWith('not ok')) ok += count; else bad += count; }
-      most = Math.max(most, ok + bad);
-      return { t: e.t, ok, bad };
-    }).filter((b) => b.ok + b.bad > 0 && b.t >= this.from - SECOND && b.t <= this.to);
+    const all = [...this.model.responses.values()];
+    const most = all.reduce((most, b) => Math.max(most, b.ok + b.bad), 1);
+    const of = all.filter((b) => b.t >= this.from - SECOND && b.t <= this.to);
     for (const b of of) {
       const x = Math.max(GUTTER, this.x(b.t)), w = Math.max(1, wide - 1), h = (n) => n / most * (lane.height - 16), y = lane.y + lane.height - 4;
       g.fillStyle = '#009E73'; g.fillRect(x, y - h(b.ok), w, h(b.ok));
@@ -349,7 +345,7 @@ class View {
 
   messages() {
     const g = this.g, shown = this.model.messages.filter((m) => m.end.t >= this.from && m.sent.t <= this.to);
-    for (const m of shown.slice(0, 600)) {
+    for (const m of shown.slice(0, MOST_MESSAGES)) {
       const a = this.laneOfMember(m.sent.m), b = this.laneOfMember(m.lost ? m.sent.to : m.end.m);
       if (!a || !b) continue;
       const [x0, y0, x1, y1] = [this.x(m.sent.t), a.y + 67, this.x(m.end.t), b.y + 67];
@@ -359,6 +355,7 @@ class View {
       if (m.lost) { g.globalAlpha = 1; this.cross(end[0], end[1], 3); }
     }
     g.globalAlpha = 1; g.setLineDash([]);
+    if (shown.length > MOST_MESSAGES) this.text(`the first ${MOST_MESSAGES} of ${shown.length} messages; zoom in for the rest`, GUTTER + 4, this.shown - 8);
   }
 
   // An event's causes, and what it causes, as a line from lane to lane.
@@ -390,12 +387,12 @@ class View {
   }
 
   violations() {
-    this.model.violations.forEach((v, i) => {
-      const x = this.x(v.t), words = `✖ ${v.title} (${v.property})`, g = this.g;
+    failures(this.model).forEach((v, i) => {
+      const x = this.x(v.t), words = v.k === 'judge' ? `✖ ${v.title} (${v.property})` : '✖ not as expected', g = this.g;
       if (x >= GUTTER - 1 && x <= this.width + 1) this.vertical(x, this.c.bad, 2);
       else if (i) return;
       // There the story has its number.
-      if (x >= GUTTER && x <= this.width && this.badges.has(v)) return;
+      if (x >= GUTTER && x <= this.width && [...this.badges.keys()].some((e) => e.n === v.n)) return;
       g.font = `bold 11px ${FONT}`;
       const out = x > this.width + 1 ? `${words} at ${seconds(v.t)} →` : x < GUTTER - 1 ? `← ${words} at ${seconds(v.t)}` : words;
       const width = g.measureText(out).width + 10, left = Math.max(GUTTER, Math.min(x, this.width - width));
@@ -465,7 +462,7 @@ class View {
     const g = this.g;
     g.fillStyle = this.c.panel; g.fillRect(0, 0, GUTTER, this.shown); g.fillStyle = this.c.line; g.fillRect(GUTTER - 1, 0, 1, this.shown);
     for (const lane of this.lanes) {
-      const bad = this.model.violations.some((v) => lane.kind === 'lease' ? String(v.lease) === lane.lease.id : lane.kind === 'member' && v.m === lane.member.id);
+      const bad = lane.kind === 'lease' ? failedLeases(this.model).includes(lane.lease.id) : lane.kind === 'member' && this.model.violations.some((v) => v.m === lane.member.id);
       g.save(); g.beginPath(); g.rect(0, lane.y, GUTTER - 2, lane.height); g.clip();
       if (bad) { g.fillStyle = this.c.bad; g.fillRect(0, lane.y, 4, lane.height); }
       const small = `10px ${FONT}`, x = lane.kind === 'member' ? 25 : 9;
@@ -480,7 +477,7 @@ class View {
         this.text('faults, events', 9, lane.y + 54, this.c.dim, small); this.text('in, out; commits, disk', 9, lane.y + 72, this.c.dim, small);
       } else if (lane.kind === 'lease') {
         const ttl = lane.lease.ttl;
-        if (bad) this.text('in the violation', 9, lane.y + 29, this.c.bad, small);
+        if (bad) this.text('in the failure', 9, lane.y + 29, this.c.bad, small);
         else if (lane.lease.client) this.text(`ID …${lane.lease.id.slice(-6)}`, 9, lane.y + 29, this.c.dim, small);
         this.text(ttl == null ? 'never granted' : `ttl ${ttl / SECOND < 1e8 ? ttl / SECOND + ' s' : 'maximum'}`, 9, lane.y + 44, this.c.dim, small);
         this.text('time left ↑', 9, lane.y + lane.height - 34, this.c.dim, small); this.text('exists on member', 9, lane.y + lane.height - 14, this.c.dim, small);
@@ -552,10 +549,10 @@ class View {
       }
       y += rows;
     }
-    for (const v of model.violations) { g.fillStyle = this.c.bad; g.fillRect(x(v.t) - 1, 0, 3, 56); }
+    for (const v of failures(model)) { g.fillStyle = this.c.bad; g.fillRect(x(v.t) - 1, 0, 3, 56); }
     const [a, b] = [x(Math.max(0, this.from)), x(Math.min(model.end, this.to))];
     g.strokeStyle = this.c.fg; g.lineWidth = 1.5; g.strokeRect(a, 1, Math.max(2, b - a), 54);
-    this.text('whole run', 6, 14, this.c.dim); this.text(`${model.events.length.toLocaleString('en')} events`, 6, 30, this.c.dim);
+    this.text(model.header.detail.all ? 'whole run' : 'a selection', 6, 14, this.c.dim); this.text(`${model.events.length.toLocaleString('en')} events`, 6, 30, this.c.dim);
     this.g = lanes;
   }
 
@@ -581,15 +578,17 @@ function lower(events, t) {
   return a;
 }
 
-// The leases that have a lane at first: those of violations, then of no herd, then one of each herd. The
-// audit's leases say nothing about the scenario.
+const failures = (model) => [...model.violations, ...model.misses];
+
+// The leases that the failures name, or that their evidence follows.
+const failedLeases = (model) => [...model.header.focus.leases, ...failures(model).flatMap(leasesOf)].map(String);
+
+// The leases that have a lane at first: those of failures, then of no herd, then the selected ones, which include one
+// of each herd. The audit's leases say nothing about the scenario.
 function firstLeases(model) {
-  const first = new Set(model.header.focus.leases.map(String));
-  for (const v of model.violations) if (v.lease != null) first.add(String(v.lease));
-  const herds = model.header.herds.map((h) => [BigInt(h.first), BigInt(h.first) + BigInt(h.leases)]);
-  const ofHerd = (id) => herds.some(([a, b]) => BigInt(id) >= a && BigInt(id) < b);
+  const first = new Set(failedLeases(model).slice(0, 10));
   const named = [...model.leases.keys()].filter((id) => model.leases.get(id).client !== 'audit');
-  for (const id of named.filter((id) => !ofHerd(id))) if (first.size < 10) first.add(id);
-  for (const [a] of herds) if (model.leases.has(String(a))) first.add(String(a));
+  for (const id of named.filter((id) => !isOfHerd(model, id))) if (first.size < 10) first.add(id);
+  for (const id of [...model.header.herds.map((herd) => herd.first), ...model.header.detail.leases]) first.add(String(id));
   return [...first].filter((id) => model.leases.has(id));
 }

@@ -5,6 +5,9 @@ const SECOND = 1e9;
 // Cut off, not rounded, as in the trace.
 const seconds = (t) => (Math.trunc(t / 1e6) / 1e3).toFixed(3);
 
+// Kinds that concern every lease, as in the text trace.
+const GENERAL = new Set(['effect', 'over', 'role', 'log', 'process', 'expect']);
+
 // Kinds that a reader looks for only when the rest has said where.
 const INSIDE = new Set(['in', 'out', 'confirm', 'send', 'recv', 'drop', 'disk', 'due', 'bin', 'fault', 'agreed', 'hold']);
 
@@ -66,7 +69,7 @@ function readModel(events) {
   const model = {
     header, events, end: Math.max(header.duration, events.length ? events[events.length - 1].t : 0),
     members: new Map(), leases: new Map(), clients: new Map(), locks: new Map(), world: { bars: [], notes: [] },
-    messages: [], violations: [], bins: [],
+    messages: [], violations: [], misses: [], responses: new Map(), leaseOfCall: new Map(),
   };
   for (const m of header.members) {
     model.members.set(m.id, {
@@ -82,7 +85,7 @@ const byN = (model, n) => model.events[n - 1];
 
 // The first thing that is wrong: a property that is broken, or else an expectation that is not met.
 function firstWrong(model) {
-  const unmet = model.events.find((e) => e.k === 'expect' && !e.met);
+  const [unmet] = model.misses;
   const of = (e) => Object.create(e, { property: { value: '' }, because: { value: e.because ?? [] } });
   return model.violations[0] ?? (unmet ? of(unmet) : null);
 }
@@ -105,6 +108,7 @@ const leaseName = (of) => of.client ? `${of.client}'s lease` : `lease ${of.id}`;
 function take(model, e) {
   const { k, m } = e, member = m && model.members.get(m);
   if (member) member.events.push(e);
+  if (k === 'ask' && e.lease != null) model.leaseOfCall.set(e.call, e.lease);
   for (const id of leasesOf(e)) lease(model, id).events.push(e);
   const open = model.open ??= { calls: new Map(), messages: new Map(), faults: new Map(), role: new Map(), commit: new Map(), term: new Map() };
   switch (k) {
@@ -120,6 +124,7 @@ function take(model, e) {
       if (call) {
         call.to = e.t; call.told = e;
         call.outcome = e.k === 'gave-up' ? 'gave up' : e.ok ? 'ok' : e.why === 'unknown' ? 'unknown' : 'refused';
+        if (call.ask.by === 'herd') countResponses(model, e.t, call.outcome === 'ok', 1);
         if (call.ask.lease == null && e.lease != null) {
           lease(model, e.lease).calls.push(call);
           if (e.ok && call.op.startsWith('grant')) lease(model, e.lease).client = call.ask.by;
@@ -200,8 +205,33 @@ function take(model, e) {
       else holds.findLast((hold) => hold.e.token === e.token).to = e.t;
       break;
     }
-    case 'bin': model.bins.push(e); break;
+    case 'expect': if (!e.met) model.misses.push(e); break;
+    case 'bin':
+      for (const [what, count] of Object.entries(e.herd == null ? {} : e.counts)) {
+        if (/^(told|gave up|unacknowledged) /.test(what)) countResponses(model, e.t, /^told \S+ ok$/.test(what), count);
+      }
+      break;
   }
+}
+
+// Adds outcomes of the client groups' requests to those of their second.
+function countResponses(model, t, isOk, count) {
+  const second = Math.floor(t / SECOND);
+  if (!model.responses.has(second)) model.responses.set(second, { t: second * SECOND, ok: 0, bad: 0 });
+  model.responses.get(second)[isOk ? 'ok' : 'bad'] += count;
+}
+
+// Whether a lease belongs to a client group.
+const isOfHerd = (model, id) => model.header.herds.some((herd) => BigInt(id) >= BigInt(herd.first) && BigInt(id) < BigInt(herd.first) + BigInt(herd.leases));
+
+// Whether the page has the events of a lease, and not only counts.
+const hasEventsOf = (model, id) => model.header.detail.all || !isOfHerd(model, id) || model.header.detail.leases.map(String).includes(String(id));
+
+// As `leasesOf`, with the lease of the event's call, or of its client in a group.
+function leasesBehind(model, e) {
+  const ofClient = e.k === 'client' ? /\/(-?\d+)$/.exec(e.by)?.[1] : null;
+  const id = model.leaseOfCall.get(e.call) ?? ofClient;
+  return id == null ? leasesOf(e) : [id, ...leasesOf(e)];
 }
 
 // What a disk does, by the commit that it does it for. A commit has parts, which end with a sync each; what was
@@ -218,8 +248,11 @@ function written(model, member, e) {
 }
 
 function turn(model, open, e) {
-  if (e.role === 'leader') { open.term.set(e.m, e.term); band(model, open, e.m, e.t, 'leader', e.term); }
-  else if (e.role === 'primary') band(model, open, e.m, e.t, 'primary', open.term.get(e.m));
+  if (e.role === 'leader') {
+    open.term.set(e.m, e.term);
+    // A log may repeat the role to a primary, which stays one until it is demoted.
+    band(model, open, e.m, e.t, open.role.get(e.m)?.role === 'primary' ? 'primary' : 'leader', e.term);
+  } else if (e.role === 'primary') band(model, open, e.m, e.t, 'primary', open.term.get(e.m));
   else if (e.role === 'demoted') band(model, open, e.m, e.t, 'follower');
   else band(model, open, e.m, e.t, 'follower', null, e.leader);
 }
@@ -271,7 +304,7 @@ function words(e) {
     case 'gave-up': return `times out: ${e.w ?? e.op}`;
     case 'lost': return e.w ?? `the ${e.what} is lost in transit`;
     case 'due': return e.why === 'end' || e.why === 'down' ? `lease ${e.lease}: ${e.why === 'end' ? 'is gone' : 'its process ended'}`
-      : e.at == null ? `lease ${e.lease} exists` : `lease ${e.lease}: ${seconds(+e.at - e.t)} s left (${e.why})`;
+      : e.at == null ? `lease ${e.lease} exists${e.own == null ? '' : '; its clock stands still'}` : `lease ${e.lease}: ${seconds(+e.at - e.t)} s left (${e.why})`;
     case 'expect': return `${e.met ? 'as expected' : 'not as expected'}: ${e.found}`;
     case 'fault': return `fault ${e.what} injected${e.until ? ' until ' + seconds(+e.until) : e.lasts ? ' indefinitely' : ''}`;
     case 'over': return e.w ?? (e.why === 'never' ? 'a fault never ends' : `a fault is over (${e.why})`);

@@ -2,6 +2,7 @@
 
 const $ = (id) => document.getElementById(id);
 const ROW = 18;
+const isFailure = (e) => e.k === 'judge' || (e.k === 'expect' && !e.met);
 
 class Page {
   constructor(model) {
@@ -26,7 +27,7 @@ class Page {
     $('to-violation').hidden = !this.violation;
     const add = $('add-lane');
     add.append(new Option('+ lane of a lease', ''));
-    for (const id of [...this.model.leases.keys()].slice(0, 2000)) add.append(new Option(`lease ${id}`, id));
+    for (const id of this.model.leases.keys()) if (hasEventsOf(this.model, id)) add.append(new Option(`lease ${id}`, id));
     $('legend').innerHTML = '<span><b>▬</b> primary, or holder of a lock</span><span><b>╱╱</b> fault, or a leader that is not promoted</span><span><b>saw tooth</b> time left, as that primary sees it</span><span><b>┄┄</b> as guaranteed to the client</span><span><b>●</b> ok <b>○</b> rejected <b>?</b> unknown <b>×</b> timed out</span><span><b>▼</b> found expired</span><span><b>◆</b> event <b>✕</b> down</span><span><b>▮</b> write <b>▯</b> lost</span><span><b>?</b> keys</span>';
   }
 
@@ -163,19 +164,36 @@ class Page {
       if (field) wanted[field[1]] = field[2].split(','); else wanted.words.push(part);
     }
     this.rows = this.model.events.filter((e) => {
-      if (e.k === 'judge') return true;
+      if (isFailure(e)) return true;
       if (!this.inside && !wanted.kind && INSIDE.has(e.k)) return false;
       if (wanted.kind && !wanted.kind.includes(e.k) && !wanted.kind.includes(kindOf(e))) return false;
-      if (wanted.member && !wanted.member.includes(String(e.m))) return false;
-      if (wanted.lease && !leasesOf(e).some((id) => wanted.lease.includes(String(id)))) return false;
+      const isGeneral = GENERAL.has(e.k);
+      if (wanted.member && !wanted.member.includes(String(e.m)) && !(isGeneral && (!e.m || e.k === 'log'))) return false;
+      if (wanted.lease && !isGeneral && !leasesBehind(this.model, e).some((id) => wanted.lease.includes(String(id)))) return false;
       if (!wanted.words.length) return true;
       const said = `${kindOf(e)} ${words(e)}`.toLowerCase();
       return wanted.words.every((word) => said.includes(word));
     });
+    this.sayWhatIsMissing(wanted.lease ?? []);
     $('count').textContent = `${this.rows.length.toLocaleString('en')} of ${this.model.events.length.toLocaleString('en')}`;
     this.spacer ??= $('list').appendChild(document.createElement('div'));
     this.spacer.style.height = `${this.rows.length * ROW}px`;
     this.drawList();
+  }
+
+  sayWhatIsMissing(wantedLeases) {
+    const { model } = this;
+    const { detail, herds, replay = `replay FILE --seed ${model.header.seed}` } = model.header;
+    const missing = wantedLeases.find((id) => /^-?\d+$/.test(id) && !hasEventsOf(model, id));
+    const notes = [];
+    if (!detail.all && herds.length) {
+      notes.push(`This page holds a selection: of the client groups, it has only lease ${detail.leases.join(', ')}, and counts the rest.`);
+      notes.push(`For ${missing ? `lease ${missing}` : 'another'}, run: ${replay} --lease ${missing ?? 'ID'} --html run.html`);
+    } else if (!detail.all) {
+      notes.push(`This page holds a selection. For a member's inputs and outputs, run: ${replay} --member N --html run.html`);
+    }
+    if (model.locks.size > MOST_LOCKS) notes.push(`Only ${MOST_LOCKS} of ${model.locks.size} locks have a lane; kind:hold lists all.`);
+    $('selection').textContent = notes.join(' ');
   }
 
   drawList() {
@@ -195,7 +213,7 @@ class Page {
       if (!e) return;
       row.event = e;
       row.style.top = `${(first + i) * ROW}px`;
-      row.className = `row${e === this.view.selected ? ' sel' : ''}${e === this.view.hovered ? ' hover' : ''}${e.k === 'judge' ? ' bad' : ''}`;
+      row.className = `row${e === this.view.selected ? ' sel' : ''}${e === this.view.hovered ? ' hover' : ''}${isFailure(e) ? ' bad' : ''}`;
       row.setAttribute('aria-selected', e === this.view.selected);
       row.textContent = `${seconds(e.t).padStart(9)} ${e.m ?? ' '} ${kindOf(e).padEnd(10)} ${words(e)}`;
     });
@@ -288,7 +306,7 @@ class Page {
     const help = $('help');
     help.hidden = !help.hidden;
     if (help.hidden) return;
-    help.innerHTML = '<h2>Keys</h2><dl></dl><p class="dim">The wheel zooms, with Shift it pans. A drag pans, with two fingers it zooms; a double click zooms in. Esc closes this.</p>';
+    help.innerHTML = '<h2>Keys</h2><dl></dl><p class="dim">The wheel scrolls; with Ctrl it zooms, and with Shift it pans. A drag pans, with two fingers it zooms; a double click zooms in. Esc closes this.</p>';
     const list = help.querySelector('dl');
     for (const [keys, what] of KEYS) {
       const key = document.createElement('dt'), text = document.createElement('dd');
@@ -329,10 +347,11 @@ class Page {
     $('messages').onchange = (event) => { view.showMessages = event.target.checked; this.draw(); this.writeLink(); };
     $('add-lane').onchange = (event) => { this.addLane(event.target.value); event.target.value = ''; };
     $('list').onscroll = () => this.drawList();
+    $('scroll').onscroll = () => this.writeLink();
     $('scroll').addEventListener('wheel', (event) => {
-      if (event.ctrlKey) return;
-      event.preventDefault();
       const sideways = event.shiftKey || Math.abs(event.deltaX) > Math.abs(event.deltaY);
+      if (!sideways && !event.ctrlKey && !event.metaKey) return;
+      event.preventDefault();
       if (sideways) this.pan((event.deltaX || event.deltaY) / view.width); else this.zoom(1.0015 ** event.deltaY, event.offsetX);
     }, { passive: false });
     // Each pointer that is down holds the moment that it came down on: one pans, two zoom.
@@ -379,25 +398,28 @@ class Page {
     tip.style.display = e ? 'block' : 'none';
     if (!e) return;
     tip.textContent = `${seconds(e.t)} s${e.m ? `  member ${e.m}` : ''}  ${kindOf(e)}\n${words(e).slice(0, 300)}`;
-    tip.style.left = `${Math.min(event.clientX + 14, innerWidth - 480)}px`;
+    tip.style.left = `${Math.max(0, Math.min(event.clientX + 14, innerWidth - 480))}px`;
     tip.style.top = `${Math.min(event.clientY + 14, innerHeight - 120)}px`;
   }
 
-  // All that is looked at is in the link, so that it can be given to somebody.
+  // The link holds the whole view, so that a copy of it shows the same.
+  link() {
+    const { view } = this, link = new URLSearchParams();
+    link.set('view', `${(view.from / SECOND).toFixed(6)},${(view.to / SECOND).toFixed(6)}`);
+    if (view.selected) link.set('n', view.selected.n);
+    if (this.query) link.set('q', this.query);
+    if (this.inside) link.set('inside', 1);
+    if (view.showMessages) link.set('messages', 1);
+    if (this.whole) link.set('more', 1);
+    if (view.shownLeases.join() !== firstLeases(this.model).join()) link.set('lanes', view.shownLeases.join());
+    if ($('scroll').scrollTop) link.set('top', Math.round($('scroll').scrollTop));
+    if (document.documentElement.dataset.theme) link.set('theme', document.documentElement.dataset.theme);
+    return `#${link}`;
+  }
+
   writeLink() {
     clearTimeout(this.writing);
-    this.writing = setTimeout(() => {
-      const { view } = this, link = new URLSearchParams();
-      link.set('view', `${(view.from / SECOND).toFixed(6)},${(view.to / SECOND).toFixed(6)}`);
-      if (view.selected) link.set('n', view.selected.n);
-      if (this.query) link.set('q', this.query);
-      if (this.inside) link.set('inside', 1);
-      if (view.showMessages) link.set('messages', 1);
-      if (this.whole) link.set('more', 1);
-      if (view.shownLeases.join() !== firstLeases(this.model).join()) link.set('lanes', view.shownLeases.join());
-      if (document.documentElement.dataset.theme) link.set('theme', document.documentElement.dataset.theme);
-      history.replaceState(null, '', `#${link}`);
-    }, 200);
+    this.writing = setTimeout(() => history.replaceState(null, '', this.link()), 200);
   }
 
   readLink() {
@@ -408,12 +430,15 @@ class Page {
     this.view.showMessages = $('messages').checked = link.has('messages');
     this.whole = link.has('more');
     this.tellStory();
+    this.view.shownLeases = firstLeases(this.model);
     for (const id of (link.get('lanes') ?? '').split(',')) if (this.model.leases.has(id) && !this.view.shownLeases.includes(id)) this.view.shownLeases.push(id);
     queueMicrotask(() => {
       const [from, to] = (link.get('view') ?? '').split(',').map((t) => Number(t) * SECOND);
       if (to > from) this.show(from, to); else this.toViolation();
       const selected = byN(this.model, Number(link.get('n'))) ?? (link.has('view') ? null : this.failingEvent());
-      if (selected) { this.view.selected = selected; this.showDetail(selected); this.reveal(selected); }
+      this.view.selected = selected ?? null; this.showDetail(selected);
+      if (selected) this.reveal(selected);
+      $('scroll').scrollTop = Number(link.get('top'));
     });
   }
 }

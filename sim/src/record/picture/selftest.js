@@ -28,8 +28,8 @@ function selftest(page, opened) {
   const theme = document.documentElement.dataset.theme; press('t');
   check(document.documentElement.dataset.theme !== theme, 't changes the theme');
   view.paint(); check(drawn(view), 'something is drawn in the other theme'); press('t');
-  page.search('kind:request'); check(page.rows.length === page.model.events.filter((e) => e.k === 'ask' || e.k === 'judge').length, 'kind: takes displayed names');
-  const isRole = (e) => e.k === 'role' || e.k === 'judge';
+  page.search('kind:request'); check(page.rows.length === page.model.events.filter((e) => e.k === 'ask' || isFailure(e)).length, 'kind: takes displayed names');
+  const isRole = (e) => e.k === 'role' || isFailure(e);
   page.search('kind:role'); check(page.rows.every(isRole) && page.rows.length === model.events.filter(isRole).length, 'kind: filters');
   page.search(''); check(page.rows.length > 0, 'without a filter there are rows');
   const { hash } = location;
@@ -68,6 +68,13 @@ function selftest(page, opened) {
     press('Escape'); step.dispatchEvent(new KeyboardEvent('keydown', { key: 'Enter', bubbles: true }));
     check(view.selected !== null, 'Enter takes a step of the story');
   }
+  const wheel = (ctrlKey) => !view.canvases.lanes.dispatchEvent(new WheelEvent('wheel', { deltaY: -100, ctrlKey, bubbles: true, cancelable: true }));
+  check(!wheel(false) && wheel(true), 'the wheel scrolls, and with Ctrl it zooms');
+  const controls = [...document.querySelectorAll('body *')].filter((of) => of.onclick && !of.classList.contains('row'));
+  check(controls.every((of) => of.tabIndex >= 0), 'Tab reaches each control');
+  check(document.documentElement.scrollWidth <= innerWidth, 'the page fits the window');
+  const truth = document.getElementById('truth');
+  if (truth) for (const [what, wrong] of Object.entries(compare(page, JSON.parse(truth.textContent)))) check(!wrong.length, `${what} are true${wrong.slice(0, 3).map((of) => `; ${of}`).join('')}`);
   page.toViolation(); page.help();
   const pale = contrasts(page).filter(([, ratio]) => ratio < 4.5);
   page.help();
@@ -84,6 +91,46 @@ function selftest(page, opened) {
   document.body.append(verdict);
   // For who waits for it in real time.
   console.log(verdict.textContent);
+}
+
+// How the page differs from what the simulator knew during the run, which a test has added to it.
+function compare(page, { samples, faults, responses, lines }) {
+  const { model, view } = page;
+  const wrong = { roles: [], 'existing leases': [], 'times left': [], faults: [], counts: [], filters: [] };
+  for (const { t, m, ppm, primary, leases } of samples) {
+    const where = `member ${m} at ${seconds(t)}`;
+    const role = model.members.get(m).roles.findLast((r) => r.from <= t)?.role;
+    if ((role === 'primary') !== primary) wrong.roles.push(`${where} is drawn as ${role}`);
+    for (const id of new Set([...model.leases.keys(), ...Object.keys(leases)])) {
+      if (!hasEventsOf(model, id)) continue;
+      const point = model.leases.get(id)?.due.get(m)?.findLast((p) => p.t <= t);
+      if (Boolean(point?.there) !== id in leases) wrong['existing leases'].push(`lease ${id} of ${where}`);
+      const rate = 1 + ppm / 1e6;
+      const drawn = point?.at == null ? null : Math.max(0, point.at - t) * rate;
+      // The page has no time for a deadline that the clock never reaches.
+      const left = rate > 0 && leases[id] / rate < 1e19 ? leases[id] : drawn;
+      const isSame = left == null ? drawn == null : drawn != null && Math.abs(drawn - left) < 1e6;
+      if (id in leases && !isSame) wrong['times left'].push(`lease ${id} of ${where}: ${drawn} ns, not ${left}`);
+    }
+  }
+  const bars = [];
+  view.bar = (b) => bars.push(`${b.what} ${b.from} ${b.to ?? null}`);
+  page.show(0, model.end); view.paint();
+  delete view.bar;
+  wrong.faults = faults.map((of) => of.map(String).join(' ')).filter((of) => !bars.includes(of));
+  const silent = (second) => model.events.filter((e) => e.k === 'bin' && e.t === second * SECOND)
+    .flatMap((e) => Object.entries(e.counts)).reduce((sum, [what, count]) => sum + (what.startsWith('unacknowledged') ? count : 0), 0);
+  for (const [second, [ok, bad]] of Object.entries(responses)) {
+    const drawn = model.responses.get(Number(second));
+    if (drawn?.ok !== ok || drawn.bad !== bad + silent(Number(second))) wrong.counts.push(`${JSON.stringify(drawn)}, not ${ok} and ${bad}`);
+  }
+  for (const [query, times] of Object.entries(lines)) {
+    page.inside = true; page.search(query);
+    const listed = new Set(page.rows.map((e) => e.t));
+    wrong.filters.push(...times.filter(([t]) => !listed.has(t)).map(([, line]) => `${query} lacks ${line}`));
+  }
+  page.inside = false; page.search('');
+  return wrong;
 }
 
 // The sum of all letters of some lines.
