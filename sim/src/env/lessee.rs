@@ -150,7 +150,8 @@ impl Lessee {
     /// Since when a renew is due, unless the client has ended. `guard` is the deadline of its guard, if it has one.
     pub(crate) fn renew_due(&self, now: Duration, guard: Option<Instant>) -> Option<Duration> {
         let early = self.granted.as_duration() * 2 / 3;
-        let of_guard = guard.map(|end| (now + self.clock.until(now, end)).saturating_sub(early));
+        let of_guard =
+            guard.and_then(|end| self.clock.reaches(now, end)).map(|end| end.saturating_sub(early));
         let due =
             of_guard.or(self.etcd.as_ref().map(|etcd| etcd.renew_at())).unwrap_or(self.renew_at);
         (self.action != Action::Idle && !self.has_vanished(now)).then_some(due)

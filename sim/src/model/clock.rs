@@ -65,15 +65,17 @@ impl Clock {
     /// after which the caller must check again.
     #[must_use]
     pub fn until(&self, now: Duration, deadline: Instant) -> Duration {
+        self.reaches(now, deadline).map_or(LONGEST, |at| LONGEST.min(at - now))
+    }
+
+    /// The true time from `now` on at which the clock reads `deadline`, at its current rate; `None` if it never does.
+    pub(crate) fn reaches(&self, now: Duration, deadline: Instant) -> Option<Duration> {
         let left = deadline.saturating_since(self.read(now)).as_nanos();
-        match (left * MILLION).checked_div(self.rate()) {
-            Some(nanos) if nanos <= LONGEST.as_nanos() => {
-                let short = u128::from(nanos * self.rate() < left * MILLION);
-                Duration::from_nanos(u64::try_from(nanos + short).unwrap_or(u64::MAX))
-            }
-            None if left == 0 => Duration::ZERO,
-            Some(_) | None => LONGEST,
-        }
+        let nanos = match self.rate() {
+            0 => (left == 0).then_some(0)?,
+            rate => (left * MILLION).div_ceil(rate),
+        };
+        now.checked_add(Duration::from_nanos(u64::try_from(nanos).ok()?))
     }
 
     fn nanos(&self, now: Duration) -> u128 {

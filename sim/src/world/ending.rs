@@ -57,8 +57,8 @@ impl World {
     fn heal_core(&mut self) {
         let core = self.core();
         self.network.heal();
-        self.deployment.heal();
-        let ended = self.faults.active_mut().end_for(&core);
+        let mut ended = self.faults.active_mut().end_for(&core);
+        ended.extend(self.deployment.heal());
         self.emit_faults_ended(&ended, OverBy::Ending);
         let others = self.members().filter(|member| !core.contains(member));
         for (number, member) in others.enumerate() {

@@ -314,7 +314,9 @@ impl World {
 
     /// Ends a fault whose duration has elapsed.
     pub(super) fn expire_fault(&mut self, step: usize) {
-        if let Some(fault) = self.faults.active_mut().end(step) {
+        if let Some(fault) =
+            self.faults.active_mut().end(step).or_else(|| self.deployment.end(step))
+        {
             self.emit(None, Kind::Over { step, fault: &fault, why: OverBy::Time });
             self.faults_changed();
         }

@@ -90,9 +90,15 @@ impl World {
             started = self.apply_fault(step, member, fault);
         }
         if self.record_start(step, member, fault.span(), started) {
+            let lasts = self.deployment.has_condition(step);
+            if let Some(Span(span)) = fault.span().filter(|_| lasts) {
+                self.agenda.plan(self.now().saturating_add(span), Due::FaultEnds(step));
+            }
+            if lasts || kind.impairs().is_some() {
+                self.emit(None, Kind::Ordered { step, fault });
+            }
             // The others reach a member only through primitive faults.
             let Some(impaired) = kind.impairs() else { return };
-            self.check(None, Kind::Ordered { step, fault });
             self.check(None, Kind::Struck { fault, members: &[self.situation(member)] });
             self.impair_at(member, impaired);
         }

@@ -29,7 +29,7 @@ impl World {
             Some(Output::Renew(member)) if self.machines.is_up(member) => {
                 return self.send_request(Caller::Herd(number), Some(member), renew, false);
             }
-            Some(Output::Renew(member)) => (Some(member), "unacknowledged"),
+            Some(Output::Renew(member)) => return self.note_silence(number, member, &renew),
             Some(Output::Broken(member, why)) => (Some(member), why),
             Some(Output::GaveUp) => {
                 self.herds.client_mut(number).give_up();
@@ -64,8 +64,15 @@ impl World {
     pub(super) fn await_silent(&mut self, number: usize, member: MemberId, request: &Request) {
         let client = self.herds.client_mut(number);
         let next = client.gave_up(self.run.now() + client.timeout(), member);
-        self.note_connection(number, Some(member), request, "unacknowledged");
+        self.note_silence(number, member, request);
         self.plan_herd_client(number, next.at);
+    }
+
+    fn note_silence(&mut self, number: usize, member: MemberId, request: &Request) {
+        self.note_connection(number, Some(member), request, "unacknowledged");
+        if let Some(events) = self.observers.events_mut() {
+            events.unacknowledged(self.run.now(), request);
+        }
     }
 
     fn note_connection(

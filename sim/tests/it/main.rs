@@ -31,3 +31,4 @@ mod standby;
 #[cfg(target_os = "linux")]
 mod test_host;
 mod timeline;
+mod timeline_truth;

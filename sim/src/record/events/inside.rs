@@ -3,16 +3,20 @@
 use std::collections::BTreeSet;
 
 use lessor::{
-    Change, Command, Entry, Instant, LeaseId, Member, MemberId, MemberInput, Output, Request,
-    RequestError, Response, Role, Ticket, Transaction, Ttl, Write,
+    Change, Command, Entry, Instant, LeaseId, LeaseOrder, Member, MemberId, MemberInput, Output,
+    Request, RequestError, Response, Role, Snapshot, Ticket, Transaction, Ttl, Write,
 };
 
 use super::form::{Body, Number};
-use super::leases;
+use super::leases::{self, KnownLease};
 use super::{At, EventLog, Received, form_of, id_of, nanos, numbers};
 use crate::judge::{Disturbance, Subject, Topic};
+use crate::model::clock::Clock;
 use crate::model::text;
 use crate::record::tag::Tag;
+
+/// Up to this many leases are all compared after each input. Of more, only those that the input names are.
+const FEW: usize = 256;
 
 impl EventLog {
     /// Records that a member's process has opened its store.
@@ -22,6 +26,47 @@ impl EventLog {
         let inside = self.of(member);
         inside.why = "open";
         inside.process = Some(n);
+    }
+
+    /// Records the leases with which a member starts.
+    pub(super) fn loaded(&mut self, at: &mut At, snapshot: &Snapshot) {
+        let Some(member) = at.member else { return };
+        let cause = self.of(member).process;
+        for record in &snapshot.leases {
+            if self.shows(&[record.id].into()) {
+                let known = KnownLease { ttl: record.ttl, due: None };
+                self.of(member).deadlines.insert(record.id, known);
+                self.due(at, cause, record.id, known, "open");
+            }
+        }
+    }
+
+    /// Records the deadlines again, because they come at other times since the clock's event in line `cause`.
+    pub(super) fn clock_changed(&mut self, at: &mut At, cause: u64) {
+        let Some(member) = at.member else { return };
+        let known = Vec::from_iter(self.of(member).deadlines.iter());
+        for (lease, known) in known.into_iter().filter(|(_, known)| known.due.is_some()) {
+            self.due(at, Some(cause), lease, known, "time");
+        }
+    }
+
+    fn due(
+        &mut self,
+        at: &mut At,
+        cause: Option<u64>,
+        lease: LeaseId,
+        known: KnownLease,
+        why: &str,
+    ) -> u64 {
+        let clock = at.of.unwrap_or(Clock::that_shows(at.clock, at.now));
+        let body = Body::Due {
+            lease: lease.into(),
+            at: known.due.and_then(|due| clock.reaches(at.now, due)).map(nanos),
+            own: known.due.map(|due| Number(due.as_nanos().into())),
+            ttl: Number(known.ttl.as_millis().into()),
+            why,
+        };
+        self.push(at, cause, body)
     }
 
     /// Records that a member's process has ended, and with it its volatile state.
@@ -52,7 +97,7 @@ impl EventLog {
         let inside = self.of(member);
         inside.input = None;
         inside.why = "time";
-        inside.touched = text::leases_of_input(input);
+        inside.touched.extend(text::leases_of_input(input));
         match input {
             MemberInput::Request { ticket, request } => self.request(at, member, *ticket, request),
             MemberInput::Committed(entries) => {
@@ -69,7 +114,6 @@ impl EventLog {
             }
             MemberInput::Installed(state) => {
                 inside.why = "install";
-                inside.deadlines.forget();
                 let cause = self.note;
                 let index = state.applied.0;
                 self.plain_input(at, member, "install", cause, None, Some(index));
@@ -180,44 +224,39 @@ impl EventLog {
         let lessor = handled.lessor();
         let why = self.of(member).why;
         let cause = self.of(member).input;
-        let changes_all = turned || ["open", "install", "role"].contains(&why);
+        let changes_all = turned || ["open", "install", "role", "promote"].contains(&why);
         // Another input may complete a pending renew.
         let renewing: BTreeSet<LeaseId> =
             self.of(member).tickets.values().filter_map(|received| received.renews).collect();
-        let changed = if self.detail.all && changes_all {
-            self.of(member).deadlines.changed(lessor, None)
+        let inside = self.of(member);
+        // The entries of an input may be applied during later ones.
+        let mut of = if handled.is_applying() {
+            inside.touched.clone()
         } else {
-            let inside = self.of(member);
-            let mut of = std::mem::take(&mut inside.touched);
-            of.extend(inside.deadlines.known());
-            of.extend(&renewing);
-            if changes_all {
-                of.extend(&self.detail.leases);
-            }
-            let shown: BTreeSet<LeaseId> =
-                of.into_iter().filter(|id| self.shows(&[*id].into())).collect();
-            if shown.is_empty() {
-                return;
-            }
-            self.of(member).deadlines.changed(lessor, Some(&shown))
+            std::mem::take(&mut inside.touched)
         };
-        for (lease, known, gone) in changed {
-            let left = known.due.filter(|_| !gone).map(|due| {
-                at.of.map_or(due.saturating_since(at.clock), |clock| clock.until(at.now, due))
-            });
+        of.extend(&renewing);
+        if changes_all || inside.deadlines.iter().len() <= FEW {
+            of.extend(inside.deadlines.iter().map(|(id, _)| id));
+        }
+        if changes_all {
+            let all = lessor.leases(LeaseOrder::Id, None, lessor.len());
+            of.extend(all.into_iter().map(|lease| lease.record.id));
+        }
+        of.retain(|id| self.shows(&[*id].into()));
+        for (lease, known, gone) in self.of(member).deadlines.changed(lessor, of) {
             let why = match why {
                 _ if gone => "end",
                 "time" if renewing.contains(&lease) => "renew",
                 why => why,
             };
-            let body = Body::Due {
-                lease: lease.into(),
-                at: left.map(|left| nanos(at.now.saturating_add(left))),
-                own: known.due.filter(|_| !gone).map(|due| Number(due.as_nanos().into())),
-                ttl: Number(known.ttl.as_millis().into()),
+            let n = self.due(
+                at,
+                cause,
+                lease,
+                KnownLease { due: known.due.filter(|_| !gone), ..known },
                 why,
-            };
-            let n = self.push(at, cause, body);
+            );
             let text = match known.due.filter(|_| !gone).map(|due| due.saturating_since(at.clock)) {
                 Some(left) => format!("lease {lease} has {} left ({why})", text::span(left)),
                 None if was_primary && !gone => format!("lease {lease} has no deadline ({why})"),
@@ -285,9 +324,6 @@ impl EventLog {
             Output::Answer { ticket, answer } => self.answer(at, member, *ticket, answer),
             Output::Expired(batch) => {
                 let leases: BTreeSet<LeaseId> = batch.leases.iter().copied().collect();
-                if !self.shows(&leases) {
-                    return self.count(at, leases.first(), format!("expire {}", leases.len()));
-                }
                 self.push(at, cause, Body::Expire { leases: numbers(&leases) });
             }
         }

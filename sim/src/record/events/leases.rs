@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use lessor::{Command, Entry, Instant, LeaseId, LeaseOrder, Lessor, Ttl};
+use lessor::{Command, Entry, Instant, LeaseId, Lessor, Ttl};
 
 use crate::model::{Applied, text};
 
@@ -55,18 +55,12 @@ pub(super) struct KnownLease {
 }
 
 impl Deadlines {
-    /// Returns each lease that has changed, and whether it is gone. Examines the leases in `of`, or else all tracked
-    /// leases and the member's first `MAX_TRACKED` leases by ID.
+    /// Returns each of these leases that has changed, and whether it is gone.
     pub(super) fn changed(
         &mut self,
         lessor: &Lessor,
-        of: Option<&BTreeSet<LeaseId>>,
+        ids: BTreeSet<LeaseId>,
     ) -> Vec<(LeaseId, KnownLease, bool)> {
-        let mut ids = of.cloned().unwrap_or_else(|| self.0.keys().copied().collect());
-        if of.is_none() {
-            let first = lessor.leases(LeaseOrder::Id, None, MAX_TRACKED);
-            ids.extend(first.into_iter().map(|lease| lease.record.id));
-        }
         let mut changed = Vec::new();
         for id in ids {
             let now = lessor
@@ -83,16 +77,16 @@ impl Deadlines {
         changed
     }
 
-    /// The tracked leases, unless there are too many.
-    pub(super) fn known(&self) -> impl Iterator<Item = LeaseId> {
-        self.0.keys().copied().filter(|_| self.0.len() <= MAX_TRACKED)
+    pub(super) fn insert(&mut self, id: LeaseId, known: KnownLease) {
+        self.0.insert(id, known);
     }
 
-    /// Forgets all leases, because the process has ended or its state was replaced.
+    pub(super) fn iter(&self) -> impl ExactSizeIterator<Item = (LeaseId, KnownLease)> {
+        self.0.iter().map(|(id, known)| (*id, *known))
+    }
+
+    /// Forgets all leases, because the process has ended.
     pub(super) fn forget(&mut self) -> Vec<LeaseId> {
         std::mem::take(&mut self.0).into_keys().collect()
     }
 }
-
-/// With more leases than this, only those that inputs name are tracked.
-const MAX_TRACKED: usize = 256;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use lessor::{LeaseId, MemberId, Request, RequestError, Response};
 
 use super::form::{Body, Cut, Number};
-use super::{At, ClientKey, EventLog, OpenCall, Sent, id_of, nanos};
+use super::{At, ClientKey, EventLog, OpenCall, SCHEMA_WITH_CLIENTS, Sent, id_of, nanos};
 use crate::env::disk::PowerCut;
 use crate::env::packet::Packet;
 use crate::env::raft::Note;
@@ -21,7 +21,10 @@ impl EventLog {
             Kind::Input(input) => self.input(at, input),
             Kind::Handled { member, was_primary, .. } => self.handled(at, member, *was_primary),
             Kind::Output(output) => self.output(at, output),
-            Kind::Opened { .. } => self.opened(at),
+            Kind::Opened { stored, .. } => {
+                self.opened(at);
+                self.loaded(at, &stored.snapshot);
+            }
             Kind::Down { .. } => self.down(at),
             Kind::Committed(entry) => self.agreed(at, entry),
             Kind::Log(note) => self.note(at, note),
@@ -73,7 +76,8 @@ impl EventLog {
                     let by = i64::try_from(span.0.as_nanos()).unwrap_or(i64::MAX);
                     if back { -by } else { by }
                 });
-                self.push(at, None, Body::Clock { shown, ppm: *ppm, step });
+                let n = self.push(at, None, Body::Clock { shown, ppm: *ppm, step });
+                self.clock_changed(at, n);
             }
             Kind::Asked { call, by, request, again } => self.asked(at, *call, *by, request, *again),
             Kind::Sent { call, request } | Kind::Forwarded { call, request } => {
@@ -92,6 +96,7 @@ impl EventLog {
                 self.answered(at, *call, request, answer);
             }
             Kind::GaveUp { call, request, .. } => self.gave_up(at, *call, request),
+            Kind::NobodyToAsk { request, .. } => self.nobody_to_ask(at, request),
             Kind::Guard { lease, news, .. } => self.guard(at, *lease, *news),
             Kind::Expected { found, met, line, lease } => {
                 at.line = Some(*line);
@@ -252,8 +257,9 @@ impl EventLog {
     }
 
     fn injected(&mut self, at: &mut At, step: usize, fault: &Fault) {
-        let span = fault.clone().span_mut().is_some();
-        let until = fault.span().map(|span| nanos(at.now.saturating_add(span.0)));
+        // A reset has a `for`, which it ignores.
+        let span = fault.clone().span_mut().is_some() && fault.kind() != FaultKind::Reset;
+        let until = fault.span().filter(|_| span).map(|span| nanos(at.now.saturating_add(span.0)));
         let members: Vec<MemberId> = fault.members();
         let body = Body::Fault {
             id: step,
@@ -355,6 +361,23 @@ impl EventLog {
         };
         let n = self.push(at, Some(asked.answer.unwrap_or(asked.n)), body);
         self.last_response.insert(asked.client_key, n);
+    }
+
+    /// Records that a client of a herd finds no member to send its request to.
+    fn nobody_to_ask(&mut self, at: &mut At, request: &Request) {
+        let Some(lease) = request.lease().filter(|id| self.shows(&[*id].into())) else { return };
+        let Some(herd) = self.herds.iter().find(|herd| herd.has(lease)) else { return };
+        let by = &format!("{}/{lease}", herd.name);
+        at.words = [format!("{by}: no member available")].into();
+        self.schema = self.schema.max(SCHEMA_WITH_CLIENTS);
+        self.push(at, None, Body::Client { by, what: "operation", until: None });
+    }
+
+    /// Counts a request of a herd's client to a machine that is silent. It is no call, and so never has a line.
+    pub(crate) fn unacknowledged(&mut self, now: Duration, request: &Request) {
+        self.pass(now);
+        let what = format!("unacknowledged {}", text::name_of_request(request));
+        self.count(&At::default(), request.lease().as_ref(), what);
     }
 
     fn gave_up(&mut self, at: &mut At, call: u64, request: &Request) {

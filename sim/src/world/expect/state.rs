@@ -174,7 +174,7 @@ impl World {
         let Some(guarantees) = &mut self.expectations.guarantees else { return };
         let now = self.run.now();
         let clock = self.clients[client].clock();
-        let left = until.map(|until| clock.until(now, until));
+        let left = until.and_then(|until| clock.reaches(now, until)).map(|end| end - now);
         let key = (Renewer::Client(client), lease);
         // A failed renew reports the same deadline again, and stays due.
         let failed = guarantees.due.get(&key).cloned().filter(|(known, _)| Some(*known) == until);
@@ -246,7 +246,7 @@ impl World {
         let now = self.run.now();
         let client = self.herds.client(number);
         if client.renews() {
-            let end = until.map(|until| now + client.clock().until(now, until));
+            let end = until.and_then(|until| client.clock().reaches(now, until));
             let is_noticed = |end: &Duration| !client.has_vanished(*end);
             guarantees.set(Renewer::Herd(number), client.lease(), end.filter(is_noticed));
         }

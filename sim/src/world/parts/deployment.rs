@@ -153,8 +153,18 @@ impl Deployment {
         self.conditions.push((step, member, condition, until));
     }
 
-    pub(crate) fn heal(&mut self) {
-        self.conditions.clear();
+    pub(crate) fn has_condition(&self, step: usize) -> bool {
+        self.conditions.iter().any(|(of, ..)| *of == step)
+    }
+
+    /// Ends the condition of a step, if it has one.
+    pub(crate) fn end(&mut self, step: usize) -> Option<Fault> {
+        self.conditions.extract_if(.., |(of, ..)| *of == step).next().map(|(_, _, fault, _)| fault)
+    }
+
+    /// Ends all conditions, and returns them with their steps.
+    pub(crate) fn heal(&mut self) -> Vec<(usize, Fault)> {
+        self.conditions.drain(..).map(|(step, _, fault, _)| (step, fault)).collect()
     }
 
     pub(crate) fn conditions(
