@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::power_cuts::PowerSupply;
-use super::store_model::{Commands, MAX_QUEUE_ITEM_BYTES, Model};
+use super::store_model::{MAX_QUEUE_ITEM_BYTES, Model};
 use crate::backend::{Backend, BackendError, Stored};
 use crate::{Change, Command, HostCommand, LeaseId, LogIndex, Snapshot, Transaction};
 
@@ -67,8 +67,6 @@ pub trait HostValues<B> {
 pub struct BackendSuite<'a, B> {
     open: Box<dyn FnMut() -> Result<B, BackendError> + 'a>,
     values: Option<Box<dyn HostValues<B> + 'a>>,
-    examples: &'a [HostCommand],
-    checks_lock: bool,
     max_item_bytes: usize,
     has_large_cases: bool,
 }
@@ -80,8 +78,6 @@ impl<'a, B: Backend> BackendSuite<'a, B> {
         Self {
             open: Box::new(open),
             values: None,
-            examples: &[],
-            checks_lock: true,
             max_item_bytes: MAX_QUEUE_ITEM_BYTES,
             has_large_cases: true,
         }
@@ -139,15 +135,13 @@ impl<'a, B: Backend> BackendSuite<'a, B> {
         seed: u64,
         steps: impl FnOnce(&mut Run<'_, B>) -> Result<(), BackendViolation>,
     ) -> Result<(), BackendViolation> {
-        let Self { open, values, examples, checks_lock, .. } = self;
+        let Self { open, values, .. } = self;
         let values = values.as_deref();
         let put =
             |key: &str, value: &str, lease| values.expect("it has values").put(key, value, lease);
-        let commands =
-            if values.is_some() { Commands::Puts(&put) } else { Commands::Examples(examples) };
-        let mut model = Model::new(commands, seed);
+        let mut model = Model::new(values.is_some().then_some(&put), seed);
         model.deletes_by_lease = values.is_some_and(HostValues::deletes_by_lease);
-        steps(&mut Run { open, values, checks_lock, model, salt: None })
+        steps(&mut Run { open, values, model, salt: None })
     }
 }
 
@@ -157,28 +151,9 @@ impl<B> fmt::Debug for BackendSuite<'_, B> {
     }
 }
 
-/// Runs a subset of [`BackendSuite`]. **It does not check** that only one engine can open the store, nor what host
-/// commands and range deletes do to your own tables.
-///
-/// `open` must open the same store each time, which is empty at first. The suite drops the store before it reopens it.
-/// `commands` are examples of your host commands, if you have any; the suite sets their leases. `seed` determines the
-/// workload.
-///
-/// # Errors
-///
-/// The first rule that is broken.
-pub fn backend_suite<B: Backend>(
-    open: impl FnMut() -> Result<B, BackendError>,
-    commands: &[HostCommand],
-    seed: u64,
-) -> Result<(), BackendViolation> {
-    BackendSuite { examples: commands, checks_lock: false, ..BackendSuite::new(open) }.run(seed)
-}
-
 pub(super) struct Run<'a, B> {
     pub(super) open: Box<dyn FnMut() -> Result<B, BackendError> + 'a>,
     values: Option<&'a (dyn HostValues<B> + 'a)>,
-    checks_lock: bool,
     pub(super) model: Model<'a>,
     salt: Option<u64>,
 }
@@ -252,7 +227,7 @@ impl<B: Backend> Run<'_, B> {
         let salt = self.check(rule, &mut store)?.id_salt;
         same("salt", "the salt", &salt, self.salt.get_or_insert(salt))?;
         // An engine that only renews never commits, so a lock that is taken at the first write comes too late.
-        if self.checks_lock && (self.open)().and_then(|mut second| second.load()).is_ok() {
+        if (self.open)().and_then(|mut second| second.load()).is_ok() {
             return Err(violation(
                 "exclusive",
                 "it opens and loads while it is open already, so two engines could serve the same lease. Lock a file \

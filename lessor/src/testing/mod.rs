@@ -18,7 +18,7 @@ mod power_cuts;
 pub(crate) mod store_model;
 
 #[cfg(feature = "std")]
-pub use self::backend_suite::{BackendSuite, BackendViolation, HostValues, backend_suite};
+pub use self::backend_suite::{BackendSuite, BackendViolation, HostValues};
 #[cfg(feature = "tokio")]
 pub use self::log::{LogChecker, LogViolation};
 #[cfg(feature = "tokio")]

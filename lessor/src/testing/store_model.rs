@@ -24,14 +24,8 @@ const MANY_LEASES: i64 = 1_100;
 /// More items than one statement can have parameters: 65,535 in PostgreSQL and MySQL, and 32,766 in SQLite.
 const MOST_ITEMS: usize = 66_000;
 
-/// The host commands of a workload.
-#[derive(Clone, Copy)]
-pub(super) enum Commands<'a> {
-    /// Example commands, whose effect the model does not know.
-    Examples(&'a [HostCommand]),
-    /// Builds commands that each store a value under a key.
-    Puts(&'a dyn Fn(&str, &str, Option<LeaseId>) -> HostCommand),
-}
+/// Builds a host command that stores a value under a key.
+type Put<'a> = &'a dyn Fn(&str, &str, Option<LeaseId>) -> HostCommand;
 
 #[derive(Clone)]
 pub(super) struct Model<'a> {
@@ -41,7 +35,7 @@ pub(super) struct Model<'a> {
     /// The index of each put in the last transaction, and the value that it has replaced.
     pub(super) puts: Vec<(LogIndex, Value)>,
     pub(super) deletes_by_lease: bool,
-    commands: Commands<'a>,
+    put: Option<Put<'a>>,
     seed: u64,
     draws: u64,
 }
@@ -57,7 +51,7 @@ pub(super) struct Value {
 }
 
 impl<'a> Model<'a> {
-    pub(super) fn new(commands: Commands<'a>, seed: u64) -> Self {
+    pub(super) fn new(put: Option<Put<'a>>, seed: u64) -> Self {
         let values =
             KEYS.map(|key| (key, Value { cause: "nothing has put it", ..Value::default() }));
         Self {
@@ -66,7 +60,7 @@ impl<'a> Model<'a> {
             values: values.into(),
             puts: Vec::new(),
             deletes_by_lease: false,
-            commands,
+            put,
             seed,
             draws: 0,
         }
@@ -201,8 +195,7 @@ impl<'a> Model<'a> {
     /// Generates a command. For a put, it also returns the key and the value.
     fn command(&mut self) -> (Command, Option<(&'static str, Value)>) {
         let id = LeaseId::new(self.pick(&LEASES)).expect("none is zero");
-        let has_commands = !matches!(self.commands, Commands::Examples([]));
-        let command = match self.below(if has_commands { 14 } else { 10 }) {
+        let command = match self.below(if self.put.is_some() { 14 } else { 10 }) {
             0..3 => Command::Grant { id, ttl: self.ttl() },
             3 => Command::Revoke { id },
             4..7 => Command::Attach { id, items: self.items(id) },
@@ -219,31 +212,24 @@ impl<'a> Model<'a> {
     }
 
     fn host_command(&mut self, id: LeaseId) -> (Command, Option<(&'static str, Value)>) {
-        match self.commands {
-            Commands::Examples(all) => {
-                let example = all[self.below(all.len())].clone();
-                (Command::Host(Box::new(HostCommand { lease: Some(id), ..example })), None)
-            }
-            Commands::Puts(put) => {
-                let key = self.pick(&KEYS);
-                let text = format!("v{}", self.applied.0);
-                let command = put(key, &text, (self.below(5) > 0).then_some(id));
-                let value = Value {
-                    lease: command.lease,
-                    text: Some(text),
-                    items: command.items.clone(),
-                    cause: "a command has put it",
-                };
-                (Command::Host(Box::new(command)), Some((key, value)))
-            }
-        }
+        let put = self.put.expect("only a host with values gets commands");
+        let key = self.pick(&KEYS);
+        let text = format!("v{}", self.applied.0);
+        let command = put(key, &text, (self.below(5) > 0).then_some(id));
+        let value = Value {
+            lease: command.lease,
+            text: Some(text),
+            items: command.items.clone(),
+            cause: "a command has put it",
+        };
+        (Command::Host(Box::new(command)), Some((key, value)))
     }
 
     /// Picks items for a command. Sometimes they are the items that a put under this lease would use.
     fn items(&mut self, id: LeaseId) -> Vec<Item> {
-        match (self.below(60), self.commands) {
+        match (self.below(60), self.put) {
             (0, _) => (0..MANY_ITEMS).map(|number| format!("many/{number}").into()).collect(),
-            (1..20, Commands::Puts(put)) => put(self.pick(&KEYS), "v", Some(id)).items,
+            (1..20, Some(put)) => put(self.pick(&KEYS), "v", Some(id)).items,
             _ => (0..2).map(|_| self.pick(&ITEMS).into()).collect(),
         }
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use lessor::backend::{Backend, BackendError, LockCheck, MemoryBackend, RedbBackend, Stored};
-use lessor::testing::{BackendSuite, BackendViolation, HostValues, backend_suite};
+use lessor::testing::{BackendSuite, BackendViolation, HostValues};
 use lessor::{
     Change, HostCommand, Item, LeaseId, LeaseRecord, LogIndex, StateAt, Transaction, Ttl, Write,
 };
@@ -346,20 +346,8 @@ fn item_length_is_the_hosts_choice() {
 fn large_cases_run_unless_turned_off() {
     for bug in [Bug::IndexesItems, Bug::BindsEachItem].map(Some) {
         assert_eq!(suite(bug).run(1).unwrap_err().rule(), "size");
-        assert_eq!(backend_suite(opener(bug), &[], 1).unwrap_err().rule(), "size");
         suite(bug).large_cases(false).run(1).unwrap();
     }
-}
-
-/// Callers of `backend_suite` may lock their store in other ways, or not at all in their test.
-#[test]
-fn released_function_never_opens_twice() {
-    let commands = [Values.put("key", "value", None)];
-    backend_suite(opener(Some(Bug::OpensTwice)), &commands, 0).unwrap();
-    assert_eq!(
-        backend_suite(opener(Some(Bug::KeepsSeconds)), &commands, 0).unwrap_err().rule(),
-        "apply"
-    );
 }
 
 #[test]
