@@ -32,6 +32,8 @@ mod tests;
 pub(crate) struct Raft {
     delays: Delays,
     compact_every: Option<u64>,
+    /// The maximum number of entries per message. The rest follow its acknowledgement.
+    max_entries: u64,
     /// Whether the entries mean something else than their commands, so that no snapshot can be built from them.
     is_opaque: bool,
     has_late_roles: bool,
@@ -108,6 +110,7 @@ impl Raft {
         Self {
             delays,
             compact_every,
+            max_entries: 64,
             is_opaque: false,
             has_late_roles: false,
             random,

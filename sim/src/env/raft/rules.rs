@@ -228,7 +228,7 @@ impl Raft {
             follower.retry_at = now + follower.backoff;
         }
         let next = follower.next;
-        let sent = LogIndex(last.0.min(next.0 - 1 + MAX_ENTRIES));
+        let sent = LogIndex(last.0.min(next.0 - 1 + self.max_entries));
         follower.next = if next <= base { base.next() } else { sent.next() };
         let message = if next <= base {
             Message::Install(base, self.peer(member).base_term, round)
@@ -618,8 +618,6 @@ fn is_revoke(entry: &Entry) -> bool {
 /// The initial retransmission timeout. It doubles up to `MAX_BACKOFF`.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(250);
 const MAX_BACKOFF: Duration = Duration::from_secs(4);
-/// The maximum number of entries per message. The rest follow its acknowledgement.
-const MAX_ENTRIES: u64 = if cfg!(test) { 1 } else { 64 };
 /// How many times a candidate sends `RequestVote` before it gives up.
 const MAX_VOTE_ATTEMPTS: u32 = 4;
 /// How long a late role can lag behind the entries.

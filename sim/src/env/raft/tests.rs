@@ -47,7 +47,8 @@ impl Cluster {
     fn new(members: u8, seed: u64, compact_every: Option<u64>) -> Self {
         let random = ChaCha8Rng::seed_from_u64(seed);
         let mut cluster = Self {
-            log: Raft::new(members, DELAYS, compact_every, random),
+            // With one entry per message, a new leader replicates an entry of an earlier term without its own.
+            log: Raft { max_entries: 1, ..Raft::new(members, DELAYS, compact_every, random) },
             now: Duration::ZERO,
             in_flight: Vec::new(),
             partitioned: BTreeSet::new(),
