@@ -118,7 +118,7 @@ impl Punctuality {
             leases: BTreeMap::new(),
             disturbed_until: Duration::ZERO,
             revoked: BTreeSet::new(),
-            spare_grants: scenario.config.slowest().revoke_rate.get() / 2,
+            spare_grants: scenario.config().slowest().revoke_rate.get() / 2,
         }
     }
 

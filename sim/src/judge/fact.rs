@@ -20,6 +20,7 @@ use crate::model::{Applied, Difference, Metrics, State};
 #[expect(missing_docs, reason = "some fields are self-explanatory")]
 #[derive(Debug, strum::EnumDiscriminants)]
 #[strum_discriminants(name(FactKind), vis(pub(super)), derive(strum::EnumCount))]
+#[non_exhaustive]
 pub enum Fact<'a> {
     /// The log committed an entry.
     Agreed {

@@ -76,7 +76,6 @@ impl Script {
         let store =
             environment.store.clone().filter(|_| !stated.store && self.offers(&[Need::Redb]));
         if let Some(ranges) = self.ranges.as_ref().filter(|_| host.is_some() || store.is_some()) {
-            self.check_unchanged()?;
             let Environment { host, store, .. } = environment.clone();
             let environment = Environment { host, store, ..ranges.environment.clone() };
             let parsed = check::parse(Path::new(&self.name), &ranges.text, &environment)?;
@@ -97,7 +96,6 @@ impl Script {
 
     /// The file with the defaults for this environment. Call it before moving the file to another log.
     pub(crate) fn in_environment(&self, environment: &Environment) -> Result<Self, ScenarioError> {
-        self.check_unchanged()?;
         let Some(ranges) = self.ranges.as_ref().filter(|_| self.has_defaults()) else {
             return Ok(self.clone());
         };

@@ -90,7 +90,7 @@ impl Settings {
     }
 
     /// The settings of a generated scenario. Its limits are so low that small runs split messages, fill windows and need
-    /// snapshots. Files before schema 9 rely on this rule, so it must not change.
+    /// snapshots.
     pub(crate) fn of_seed(seed: u64) -> Self {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         random.set_stream(7);

@@ -8,6 +8,7 @@ use super::{MOST_BYTES, SCHEMA};
 /// Why a scenario file cannot be loaded.
 #[expect(missing_docs, reason = "the names of some fields say it all")]
 #[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum ScenarioError {
     /// The file cannot be read.
     #[error("{}: cannot read the scenario: {error}", path.display())]

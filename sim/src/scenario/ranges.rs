@@ -15,7 +15,7 @@ use super::file::Head;
 use super::notation::{Value, elements};
 use super::omitted::{CheckTime, Omitted};
 use super::{
-    Environment, LONGEST, SCHEMA, ScenarioError, Script, ScriptExpect, ScriptStep, Signed, Span,
+    Environment, LONGEST, SCHEMA, Script, ScriptExpect, ScriptStep, Signed, Span,
     span, spelling, upgrade, write,
 };
 
@@ -99,29 +99,6 @@ impl Script {
         let lowest = self.steps_by_position();
         drawn.steps.sort_by_key(|step| (step.at, lowest[&step.position].at));
         Self { name: self.name.clone(), seed: self.seed, ..drawn }
-    }
-
-    /// Refuses a change to a public field that [`drawn`](Self::drawn) would discard.
-    pub(super) fn check_unchanged(&self) -> Result<(), ScenarioError> {
-        let Some(ranges) = &self.ranges else { return Ok(()) };
-        let path = Path::new(&self.name);
-        let loaded =
-            check::parse_with(path, &ranges.text, &ranges.environment, &mut |it| it.least)?.script;
-        let changes = [
-            ("forwards", self.forwards != loaded.forwards),
-            ("members", self.members != loaded.members),
-            ("duration", self.duration != loaded.duration),
-            ("store", self.store != loaded.store),
-            ("host", self.host != loaded.host),
-            ("config", self.config != loaded.config),
-        ];
-        let Some((key, _)) = changes.iter().find(|(_, is_changed)| *is_changed) else {
-            return Ok(());
-        };
-        let message = format!(
-            "`{key}` was changed after loading, but each seed draws this scenario from its text; set `{key}` in the text"
-        );
-        Err(ScenarioError::Invalid { path: path.to_owned(), line: 1, message })
     }
 
     /// Returns a function that writes a step's action with its ranges, and for all members if its flag is set.

@@ -1,7 +1,7 @@
 //! What a scenario leaves open until it runs: the members that it names by role.
 //!
-//! Faults and expectations are released types that hold a [`MemberId`]. So such a member is a *placeholder* there: a
-//! number that no member has, and that indexes the selectors of its step.
+//! Faults and expectations hold a [`MemberId`], because all code that runs them needs one. So such a member is a
+//! *placeholder* there: a number that no member has, and that indexes the selectors of its step.
 
 use std::fmt;
 

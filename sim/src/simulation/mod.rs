@@ -542,12 +542,7 @@ impl<S: Debug + Send + 'static> Simulation<S> {
             &Vec::from_iter(self.application.conditions.iter().map(|it| it.name.clone())),
         )?;
         self.config.check().map_err(|error| error.to_string())?;
-        let parse =
-            |text: &str| Script::from_toml("simulation", text).map_err(|error| error.to_string());
-        let mut empty = parse(&format!(
-            "schema = 2\nmembers = {members}\nduration = '{}s'",
-            duration.as_secs()
-        ))?;
+        let mut empty = Script::blank("simulation", *members, Duration::from_secs(duration.as_secs()));
         empty.config.all = self.config.clone().with_hash_key(empty.config.all.hash_key);
         empty.store = if self.application.store.is_some() {
             PartName::APPLICATION
@@ -555,7 +550,7 @@ impl<S: Debug + Send + 'static> Simulation<S> {
             PartName::JOURNAL
         };
         // Round-trip through TOML, so that a saved failure has the same settings as the run.
-        parse(&empty.to_toml())
+        Script::from_toml("simulation", &empty.to_toml()).map_err(|error| error.to_string())
     }
 }
 

@@ -58,8 +58,7 @@ fn check(expected: Duration) -> Result<(), String> {
         testbed: Testbed::new().with_application(Arc::new(application)),
         flags: Vec::new(),
     };
-    let scenario = Script::from_toml("self-test", "schema = 2\nmembers = 1\nduration = '2s'")
-        .expect("it is valid");
+    let scenario = Script::blank("self-test", 1, Duration::from_secs(2));
     let run = || executor.run(&scenario, &CHECK, BTreeMap::new(), None);
     let problem = match (run(), run()) {
         (Err(text), _) | (_, Err(text)) => text,

@@ -21,7 +21,7 @@ use crate::model::{HostData, State};
 use crate::record::events::Detail;
 use crate::record::report::{Panic, Report};
 use crate::record::trace::Focus;
-use crate::scenario::{Fault, MemberClock, Script};
+use crate::scenario::{Fault, MemberClock, PartName, Script};
 
 /// The files of a recording.
 #[derive(Clone, Debug)]
@@ -111,9 +111,7 @@ impl Recorded {
             ));
         };
         // The log is not recorded, so the store's contents define it.
-        let text = "schema = 1\nmembers = 1\nduration = \"1s\"\nlog = { name = \"local\" }\n";
-        let mut scenario =
-            Script::from_toml(&recording.name, text).map_err(|error| error.to_string())?;
+        let mut scenario = Script::blank("", 1, Duration::from_secs(1)).on_log(PartName::LOCAL);
         scenario.name.clone_from(&recording.name);
         scenario.config.all = start.config;
         let offset = Duration::from_nanos(start.now.as_nanos());

@@ -314,7 +314,7 @@ fn assert_same_scenario(actual: &str, stored: &str) {
     let mut loaded: Value = toml::from_str(actual).unwrap();
     // The writer leaves out default values, so compare the values of these.
     let [old, new] = [stored, actual].map(|text| Script::from_toml("x", text).unwrap());
-    assert_eq!((&old.config, old.forwards, old.seed), (&new.config, new.forwards, new.seed));
+    assert_eq!((old.config(), old.forwards(), old.seed), (new.config(), new.forwards(), new.seed));
     for scenario in [&mut expected, &mut loaded] {
         scenario
             .as_object_mut()

@@ -17,7 +17,7 @@ use lessor::{
 use lessor_sim::host::{Guarantees, Host, HostError, Seat, SimLog, Testbed};
 use lessor_sim::judge::Violation;
 use lessor_sim::record::report::{Report, Verdict};
-use lessor_sim::scenario::{PartName, Script};
+use lessor_sim::scenario::Script;
 use tokio::sync::{mpsc, oneshot};
 
 type Reply = oneshot::Sender<Result<Response, RequestError>>;
@@ -273,41 +273,7 @@ fn replay(testbed: &Testbed, text: &str) -> Report {
 }
 
 fn scenario(text: &str) -> Script {
-    let mut scenario = Script::from_toml("story.toml", text).expect("it is one");
-    scenario.host = PartName::new("own").expect("it is a name");
-    scenario
-}
-
-/// A change that the draw would discard must not give a verdict on another scenario.
-#[test]
-fn changed_field_takes_effect_or_is_refused() {
-    type Change = fn(&mut Script);
-    let changes: [(&str, Change); 6] = [
-        ("forwards", |it| it.forwards = !it.forwards),
-        ("members", |it| it.members = 5),
-        ("duration", |it| it.duration *= 2),
-        ("store", |it| it.store = PartName::new("journal").unwrap()),
-        ("host", |it| it.host = PartName::new("own").unwrap()),
-        ("config", |it| it.config.all.extend *= 2),
-    ];
-    let testbed = Testbed::new().host("own", Port { hasty: false });
-    let short = "schema = 11\nstep = [{ crash = { member = 'leader', for = '1s' } }]";
-    let short = Script::from_toml("short.toml", short).unwrap();
-    for (key, change) in changes {
-        let mut script = short.clone();
-        change(&mut script);
-        let replay = std::panic::AssertUnwindSafe(|| testbed.replay(&script));
-        let panic = std::panic::catch_unwind(replay).expect_err(key);
-        let message = panic.downcast::<String>().unwrap();
-        assert!(message.contains(&format!("`{key}`")), "{message}");
-    }
-    let mut renamed = short.with_seed(7);
-    renamed.name = "other".to_owned();
-    assert_eq!(testbed.replay(&renamed).verdict(), Verdict::Clean);
-
-    let mut stated = Script::from_toml("stated.toml", "schema = 2\nduration = '3s'").unwrap();
-    stated.duration *= 2;
-    assert_eq!(testbed.replay(&stated).virtual_time.as_secs(), 6);
+    Script::from_toml("story.toml", text).expect("it is one")
 }
 
 #[test]

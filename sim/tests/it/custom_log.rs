@@ -315,7 +315,7 @@ fn custom_log_runs_all_checkers() {
 #[test]
 fn single_member_seeds_pass() {
     let testbed = testbed(Bug::Nothing);
-    let alone = (0..).map(|seed| testbed.scenario(seed)).filter(|one| one.members == 1);
+    let alone = (0..).map(|seed| testbed.scenario(seed)).filter(|one| one.members() == 1);
     for scenario in alone.take(40) {
         let report = testbed.replay(&scenario);
         assert!(report.violations.is_empty(), "seed {}: {:?}", scenario.seed, report.violations);

@@ -154,7 +154,7 @@ fn unused_store_is_not_checked() {
 fn unreplicated_host_runs_alone() {
     let guarantees = Guarantees::default().without_replication();
     let testbed = Testbed::new().host("own", InMemory { guarantees, ..InMemory::default() });
-    assert!((0..20).all(|seed| testbed.scenario(seed).members == 1));
+    assert!((0..20).all(|seed| testbed.scenario(seed).members() == 1));
     let error = testbed.validate(&scenario(3, &[])).expect_err("it has three members");
     assert!(error.to_string().contains("does not promise replication"), "{error}");
 }

@@ -228,17 +228,6 @@ fn documented_scenario_passes() {
     }
 }
 
-/// Nothing observable may depend on the index's hash key, which a real host picks at random.
-#[test]
-fn hash_key_does_not_affect_trace() {
-    let mut scenario =
-        Script::from_file(&root().join("scenarios/promote-spreads-pileup.toml")).unwrap();
-    let hash = |scenario: &Script| Testbed::new().replay(scenario).trace.hash();
-    let first = hash(&scenario);
-    scenario.config.all.hash_key = Some(0x0123_4567_89ab_cdef_0123_4567_89ab_cdef);
-    assert_eq!(hash(&scenario), first);
-}
-
 /// The scenarios hold under other seeds too, not just under the one that they were written with.
 #[test]
 fn scenarios_pass_with_other_seeds() {

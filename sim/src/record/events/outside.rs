@@ -15,7 +15,7 @@ use crate::scenario::{Fault, FaultKind, Signed};
 
 impl EventLog {
     /// Records an event, unless only checkers need it.
-    #[expect(clippy::wildcard_enum_match_arm, reason = "`Kind` is released, and cannot grow")]
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the other events are only for checkers")]
     pub(super) fn happened(&mut self, at: &mut At, kind: &Kind<'_>) {
         match kind {
             Kind::Input(input) => self.input(at, input),

@@ -229,7 +229,7 @@ fn only_schema_7_derives_settings() {
             &format!("{head}\nduration = '1s'\nlog.election_timeout = '5s'"),
         )
         .unwrap();
-        let config = &scenario.config.all;
+        let config = &scenario.config().all;
         assert_eq!(
             (config.min_ttl.as_duration().as_secs(), config.extend.as_secs()),
             (min_ttl, extend)
