@@ -146,6 +146,12 @@ impl Core {
     /// Applies a log entry. Returns `None` if it is empty or fenced.
     pub(crate) fn entry(&mut self, now: u64, entry: &Entry) -> Option<Expected> {
         let proposal = entry.proposal.as_ref().filter(|proposal| proposal.term == entry.term)?;
+        // A leader of 0.2.1 proposes the grant of a retired lease, which then replaces it.
+        if let Command::Grant { id, .. } = proposal.command
+            && self.is_retired(id)
+        {
+            self.input(now, &Input::Apply(Command::Revoke { id }));
+        }
         Some(self.input(now, &Input::Apply(proposal.command.clone())))
     }
 
@@ -219,6 +225,10 @@ impl Core {
             }
         }
         Ok(())
+    }
+
+    pub(crate) fn is_retired(&self, id: LeaseId) -> bool {
+        self.leases.get(&id).is_some_and(|row| row.is_retired)
     }
 
     /// Whether the lease exists and has not expired.
@@ -413,6 +423,21 @@ impl Core {
         expected
     }
 
+    /// How long the promotion after an announced recovery takes, without the setting `lock_ttl`.
+    #[must_use]
+    pub fn recovery_wait(&self) -> u64 {
+        let ttls = self.leases.values().map(|row| row.ttl * MILLI);
+        ttls.filter(|ttl| *ttl <= 300 * SECOND).fold(60 * SECOND, u64::max) + 2 * SECOND
+    }
+
+    /// Retires every lease, as the end of that wait does.
+    pub fn retire(&mut self) {
+        for row in self.leases.values_mut() {
+            row.is_retired = true;
+            row.remaining = None;
+        }
+    }
+
     /// Schedules at most one checkpoint, if the lease is alive and has enough time left (D11).
     fn schedule(&mut self, id: LeaseId) {
         let row = self.leases.get_mut(&id).unwrap();
@@ -516,6 +541,21 @@ impl Row {
 
     fn lasts(&self, now: u64) -> bool {
         self.expiry > now || self.is_kept()
+    }
+
+    /// Describes a stored record.
+    #[must_use]
+    pub fn describe(record: LeaseRecord) -> String {
+        let row = Self::new(&record);
+        let left = row.remaining.map(|left| format!(", {} left", Ttl::from_millis(left)));
+        let retired = if row.is_retired { ", retired" } else { "" };
+        format!("lease {} (ttl {}{}{retired})", record.id, record.ttl, left.unwrap_or_default())
+    }
+
+    /// The record as a read shows it, without the mark of a retired lease.
+    #[must_use]
+    pub fn shown(&self, id: LeaseId) -> LeaseRecord {
+        LeaseRecord { remaining: self.remaining.map(Ttl::from_millis), ..self.record(id) }
     }
 
     /// The stored record.

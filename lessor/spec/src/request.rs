@@ -271,7 +271,7 @@ impl Specification {
                 .filter(move |(_, holder)| **holder == id)
                 .map(|(item, _)| item.clone())
         };
-        let record = |id: &LeaseId| core.leases.get(id).map(|row| row.record(*id));
+        let record = |id: &LeaseId| core.leases.get(id).map(|row| row.shown(*id));
         Some(Ok(match request {
             Request::Grant { id: Some(id), .. } => {
                 record(id)?;
@@ -311,7 +311,7 @@ impl Specification {
 
     fn page(&self, order: LeaseOrder, after: Option<&Lease>, limit: usize) -> Vec<Lease> {
         let lease = |(id, row): (&LeaseId, &crate::Row)| Lease {
-            record: row.record(*id),
+            record: row.shown(*id),
             expiry: Some(lessor::Instant::from_nanos(row.expiry)),
             items: self.core.items.values().filter(|holder| *holder == id).count(),
         };

@@ -82,6 +82,10 @@ impl Store {
             self.changed.insert(*id, index);
         };
         match &proposal.command {
+            Command::Grant { id, .. } if before.is_retired(*id) => {
+                change(id);
+                self.lost = index;
+            }
             Command::Grant { id, .. } | Command::Claim { id, .. } => change(id),
             Command::Revoke { id } | Command::Detach { id, .. } => {
                 change(id);
@@ -261,10 +265,11 @@ fn is_host_change(change: &Change) -> bool {
 /// Describes the first difference between two states.
 pub(crate) fn difference(right: &Snapshot, found: &Snapshot) -> String {
     let lease = |has: &Snapshot, lacks: &Snapshot| {
-        has.leases.iter().find(|record| !lacks.leases.contains(record)).map(|record| {
-            let left = record.remaining.map_or(String::new(), |left| format!(" and {left} left"));
-            format!("lease {} with ttl {}{left}", record.id, record.ttl)
-        })
+        has.leases
+            .iter()
+            .copied()
+            .find(|record| !lacks.leases.contains(record))
+            .map(crate::Row::describe)
     };
     let item = |has: &Snapshot, lacks: &Snapshot| {
         let other = has.items.iter().find(|item| !lacks.items.contains(item));

@@ -3,13 +3,16 @@
 use std::num::NonZeroU32;
 use std::time::Duration;
 
-use lessor::{Entry, LogIndex, MemberId, Proposal, Role, StateAt, Term};
+use lessor::{Entry, LogIndex, MemberId, Proposal, Role, Snapshot, StateAt, Term};
 
 use crate::Core;
 
 #[derive(Clone, Default)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 pub struct FakeLog {
+    /// The state before the first entry.
+    #[cfg_attr(feature = "serde", serde(skip))]
+    pub base: Snapshot,
     pub entries: Vec<Entry>,
     /// Proposals that are neither committed nor lost, oldest first, each with its proposer.
     pub in_flight: Vec<(usize, Proposal)>,
@@ -51,6 +54,7 @@ impl FakeLog {
     pub fn snapshot(&self, applied: LogIndex) -> StateAt {
         // Replicated state does not depend on these settings.
         let mut core = Core::new(NonZeroU32::MIN, Duration::MAX, Duration::MAX);
+        core.restore(0, &self.base);
         for entry in self.entries.iter().take_while(|entry| entry.index <= applied) {
             core.entry(0, entry);
         }

@@ -30,6 +30,7 @@ const FUZZER: Fuzzer = Fuzzer {
         "checkpoints",
         "host commands",
         "held",
+        "retired leases",
         "behind a checkpoint",
         "input within a command",
     ],
@@ -68,6 +69,7 @@ enum Step {
     Hold,
     Timeout,
     Recover,
+    RecoverAnnounced,
     RecoverBroken,
 }
 
@@ -128,6 +130,11 @@ fn offer(harness: &Harness, offers: &mut Offers<Step>) {
     offers.optional(2, Step::Demote);
     offers.optional(3, Step::Hold);
     offers.optional(1, Step::Recover);
+    // A wait near the clock's end would never be over.
+    offers.optional(
+        when(harness.clock.max(harness.model.now) < u64::MAX / 4, 2),
+        Step::RecoverAnnounced,
+    );
     offers.optional(1, Step::RecoverBroken);
 }
 
@@ -208,6 +215,10 @@ fn take(case: &Case<Step>, harness: &mut Harness, step: Step) {
         Step::Recover => {
             say(&"recovers from a snapshot");
             harness.recover();
+        }
+        Step::RecoverAnnounced => {
+            say(&"recovers from an announced snapshot, and waits");
+            harness.recover_announced(case.pick(&[0, 0, 1, 7 * SECOND]));
         }
         Step::RecoverBroken => {
             say(&"gets a corrupt snapshot");

@@ -232,6 +232,34 @@ impl Harness {
         self.check(&expected, Ok(()), effects, None, &Input::Demote);
     }
 
+    /// Recovers from an announced snapshot, and is promoted after the wait.
+    pub(super) fn recover_announced(&mut self, lateness: u64) {
+        self.recover();
+        let mut snapshot = self.model.snapshot();
+        snapshot.announce_recovery();
+        let end = self.model.now + self.model.recovery_wait();
+        let core = &mut self.adapter.core;
+        let mut now = Instant::from_nanos(self.model.now);
+        core.recover(now, &snapshot).expect("the core refuses an announced snapshot");
+        core.promote(now, Duration::ZERO);
+        while now.as_nanos() < end {
+            assert!(!core.is_primary(), "the core serves at {now}; expected a longer wait");
+            let due = core.poll_timeout().expect("the core waits without a timer").as_nanos();
+            assert!(due <= end, "the core has {}; expected one within the wait", timer(Some(due)));
+            now = Instant::from_nanos(due + lateness);
+            core.handle_timeout(now);
+        }
+        self.clock = now.as_nanos();
+        self.proposed.clear();
+        self.noisy = false;
+        self.model.retire();
+        self.reach("retired leases", !self.model.leases.is_empty());
+        let input = Input::Promote { extend: Duration::ZERO };
+        let expected = self.model.input(self.clock, &input);
+        let effects = self.adapter.drain();
+        self.check(&expected, Ok(()), effects, None, &input);
+    }
+
     pub(super) fn recover_broken(&mut self) {
         let mut snapshot = self.model.snapshot();
         if let Some(record) = snapshot.leases.first().copied() {

@@ -4,7 +4,7 @@ use std::convert::identity;
 use std::time::Duration;
 
 use lessor::{Instant, Item, LeaseId, LeaseOrder, Lessor};
-use lessor_spec::{Core, SECOND};
+use lessor_spec::{Core, Row, SECOND};
 
 use super::harness::{IDS, ITEMS};
 use super::words::{self, assert_same, list};
@@ -46,8 +46,8 @@ fn compare_lease(core: &Lessor, model: &Core, clock: u64, id: LeaseId) {
     assert_same(
         format_args!("a lookup of lease {id} finds"),
         lease.map(|lease| lease.record),
-        row.map(|row| row.record(id)),
-        |record| list(record.map(words::record)),
+        row.map(|row| row.shown(id)),
+        |record| list(record.map(Row::describe)),
     );
     assert_same(
         format_args!("the expiry of lease {id} is"),

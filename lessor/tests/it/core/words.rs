@@ -2,9 +2,7 @@
 
 use std::fmt::Display;
 
-use lessor::{
-    Change, Checkpoint, Effect, Error, Instant, Item, LeaseId, LeaseRecord, Snapshot, Ticket, Ttl,
-};
+use lessor::{Change, Checkpoint, Effect, Error, Instant, Item, LeaseId, Snapshot, Ticket, Ttl};
 use lessor_spec::Expected;
 use lessor_spec::words::changes;
 
@@ -45,16 +43,11 @@ pub(super) fn timer(nanos: Option<u64>) -> String {
     nanos.map_or("no timer".to_owned(), |at| format!("a timer at {}", Instant::from_nanos(at)))
 }
 
-pub(super) fn record(LeaseRecord { id, ttl, remaining }: LeaseRecord) -> String {
-    let left = remaining.map_or(String::new(), |left| format!(", {left} left"));
-    format!("lease {id} (ttl {ttl}{left})")
-}
-
 /// The leases and items of `state` that `other` lacks.
 pub(super) fn surplus(state: &Snapshot, other: &Snapshot) -> String {
     let parts = |state: &Snapshot| {
         let items = state.items.iter().map(|(item, id)| format!("\"{item}\" of lease {id}"));
-        Vec::from_iter(state.leases.iter().copied().map(record).chain(items))
+        Vec::from_iter(state.leases.iter().copied().map(lessor_spec::Row::describe).chain(items))
     };
     let own = parts(state);
     let other = parts(other);
