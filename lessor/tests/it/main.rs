@@ -6,6 +6,7 @@ mod driver;
 mod epoch;
 mod laws;
 mod member;
+mod recovered;
 mod store;
 
 /// This test's name sorts first, so that it starts first and watches all other tests.

@@ -15,8 +15,8 @@ use super::file::Head;
 use super::notation::{Value, elements};
 use super::omitted::{CheckTime, Omitted};
 use super::{
-    Environment, LONGEST, SCHEMA, Script, ScriptExpect, ScriptStep, Signed, Span,
-    span, spelling, upgrade, write,
+    Environment, LONGEST, SCHEMA, Script, ScriptExpect, ScriptStep, Signed, Span, span, spelling,
+    upgrade, write,
 };
 
 /// The ranges of a file, and the keys that it leaves to the defaults. Equality ignores its layout.

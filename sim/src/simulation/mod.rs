@@ -542,7 +542,8 @@ impl<S: Debug + Send + 'static> Simulation<S> {
             &Vec::from_iter(self.application.conditions.iter().map(|it| it.name.clone())),
         )?;
         self.config.check().map_err(|error| error.to_string())?;
-        let mut empty = Script::blank("simulation", *members, Duration::from_secs(duration.as_secs()));
+        let mut empty =
+            Script::blank("simulation", *members, Duration::from_secs(duration.as_secs()));
         empty.config.all = self.config.clone().with_hash_key(empty.config.all.hash_key);
         empty.store = if self.application.store.is_some() {
             PartName::APPLICATION

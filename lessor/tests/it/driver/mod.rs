@@ -20,4 +20,5 @@ mod requests;
 mod runtimes;
 mod slow_disk;
 mod spawnable;
+mod start_fuzzer;
 mod watch;

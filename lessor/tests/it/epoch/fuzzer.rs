@@ -10,7 +10,7 @@ use test_support::fuzz::{self, Fuzzer, Offers, when};
 
 use super::history::{Ask, History, MIN_TTL};
 use super::load;
-use super::member::{Disk, Entry, Keys, Member, Snapshot, describe};
+use super::member::{Disk, Entry, Keys, Member, Snapshot, describe, rows};
 
 type Case = fuzz::Case<Step>;
 
@@ -302,10 +302,11 @@ impl World {
             assert!(!(has_taken && is_waiting), "a retired lease takes a key during the wait");
             case.reach("retired lease takes a key", has_taken);
         }
-        let snapshot = self.witness.leases.lessor().snapshot();
-        case.say(|| format!("  entry {} leaves {:?}", self.log.len(), snapshot.leases));
-        case.reach("checkpoint", snapshot.leases.iter().any(|it| it.remaining.is_some()));
-        assert_eq!(Keys::from_iter(snapshot.items), self.witness.keys, "the leased keys");
+        let lessor = self.witness.leases.lessor();
+        case.say(|| format!("  entry {} leaves {}", self.log.len(), rows(lessor)));
+        let leases = lessor.leases(LeaseOrder::Id, None, usize::MAX);
+        case.reach("checkpoint", leases.iter().any(|it| it.record.remaining.is_some()));
+        assert_eq!(Keys::from_iter(lessor.snapshot().items), self.witness.keys, "the leased keys");
         self.history.handle_commit(self.witness.ttls());
         self.snapshots.push(self.witness.snapshot());
         self.log.push(entry);

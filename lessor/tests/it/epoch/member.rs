@@ -103,8 +103,19 @@ pub(super) fn describe((bytes, keys): &Snapshot) -> String {
     let len = bytes.as_ref().map_or(0, Vec::len);
     match leases.restore(Instant::ZERO, bytes.as_deref()) {
         Ok(()) => {
-            format!("{len} bytes with {:?}, beside the keys {keys:?}", leases.lessor().snapshot())
+            let header = leases.take_changes().header;
+            let lessor = leases.lessor();
+            let items = lessor.snapshot().items;
+            format!(
+                "the header {header:x?}, {} and {items:?}, beside the keys {keys:?}",
+                rows(lessor)
+            )
         }
         Err(error) => format!("{len} bytes that `restore` refuses: {error}"),
     }
+}
+
+pub(super) fn rows(lessor: &lessor::Lessor) -> String {
+    let rows = lessor.snapshot().leases.into_iter().map(lessor_spec::Row::describe);
+    format!("[{}]", Vec::from_iter(rows).join(", "))
 }

@@ -153,7 +153,14 @@ impl Group {
             )
         });
         let peer = Peer { batches: case.one_in(3), ..Peer::default() };
-        Self { config, harness, peers: vec![peer; members] }
+        let mut group = Self { config, harness, peers: vec![peer; members] };
+        if case.one_in(4) {
+            case.say(|| "they start with the retired leases 1 and 2".to_owned());
+            let ttl = Ttl::from_millis(case.pick(&[300, 3_000]));
+            group.harness.log.base = crate::recovered::lessor(ttl).snapshot();
+            (0..members).for_each(|at| group.perform(case, at, Action::Restart { kept: false }));
+        }
+        group
     }
 
     fn offer(&self, offers: &mut Offers<Step>) {
@@ -281,6 +288,9 @@ impl Group {
         let member = nodes[at].member();
         let is_request = matches!(action, Action::Request(_));
         case.reach("two primaries", nodes.iter().filter(|it| it.member().is_primary()).count() > 1);
+        let is_retired = |id| member.is_primary() && member.lessor().is_retired(id);
+        let renews = matches!(action, Action::Request(Request::Renew { id }) if is_retired(id));
+        case.reach("renew of a retired lease", renews);
         case.reach("request within a command", is_request && member.lessor().is_applying());
         case.reach(
             "snapshot within a command",

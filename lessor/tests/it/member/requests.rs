@@ -35,6 +35,7 @@ pub(crate) const SITUATIONS: &[&str] = &[
     "request within a command",
     "snapshot within a command",
     "delayed commit",
+    "renew of a retired lease",
     "entries after a stop",
 ];
 

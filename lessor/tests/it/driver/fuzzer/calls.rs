@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use lessor::driver::proxy::Proxy;
 use lessor::driver::{CallError, Handle, Rejection, RejectionKind};
-use lessor::{Error, Item, Request, RequestError, RequestId, Ttl};
+use lessor::{Command, Error, Item, LogIndex, Request, RequestError, RequestId, Ttl};
 use lessor_spec::words;
 
 use super::Client;
 use super::engine::expect_running;
-use super::network::Forwarder;
+use super::network::{self, Forwarder};
 use super::requests::{self, Answer};
 use super::runtime::Stepped;
 use super::world::{Mark, World, expect_eq};
@@ -62,6 +62,10 @@ pub(super) async fn call(client: &Client, request: Request) {
         _ => f.write_str(&words::answer(&answer)),
     });
     world.say(format_args!("  {name} gets: {actual}"));
+    let is_retired = |id| world.history.latest().retired.contains(&id);
+    let is_refused = matches!(request, Request::Renew { id } if is_retired(id))
+        && answer == Err(Error::LeaseNotFound.into());
+    world.reach("a retired lease is not renewed", is_refused);
     if let Err(error) = &result {
         check_error(error);
     }
@@ -138,6 +142,25 @@ pub(super) async fn oversized(Client { shared, handle, name, .. }: Client) {
     let cause = cause.get().map(|it| (it.kind(), it.is_retryable()));
     let expected = Some((RejectionKind::TooLarge, false));
     expect_eq("the cause of a rejection, and whether it is retryable", &expected, &cause);
+}
+
+/// Claims items of its own, perhaps remotely. A call that ends as rejected must not be in the log.
+pub(super) async fn claims(Client { shared, handle, name, .. }: Client) {
+    shared.lock().say(format_args!("{name} claims three items"));
+    let handle = network::connect(&shared, handle);
+    for number in 0..3 {
+        let id = requests::draw_lease(&mut shared.lock());
+        let items = vec![Item::from(format!("{name}/{number}"))];
+        let result = handle.claim(id, items.clone()).await;
+        let claim = Command::Claim { id, items };
+        let world = shared.lock();
+        let is_logged =
+            world.history.since(LogIndex(0)).iter().any(|it| it.command() == Some(&claim));
+        assert!(
+            !is_logged || !matches!(result, Err(CallError::Rejected(_))),
+            "expected a rejected call to have no effect, but the log has \"{claim}\""
+        );
+    }
 }
 
 /// Uses a remote handle for a call that is forbidden there, and then ends that handle.

@@ -12,8 +12,8 @@ use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
 use super::engine::{self, OpenFault};
+use super::history::History;
 use super::host::{self, Host};
-
 use super::metrics::Metrics;
 use super::steps::{self, Action};
 use super::world::{Fault, SECOND, Shared, World, expect_eq};
@@ -69,6 +69,12 @@ impl<'a> Harness<'a> {
         });
         if world.store.host == Host::Deleter && case.one_in(2) {
             steps::start_fault(&mut world, Fault::FailingDeleter);
+        }
+        if case.one_in(4) {
+            world.say("the store starts with the retired leases 1 and 2");
+            let recovered = crate::recovered::lessor(Ttl::from_secs(9));
+            world.store.first = Some(store::filling(&recovered));
+            world.history = History::starting_with(recovered);
         }
         opening::prepare(&mut world);
         drop(world);

@@ -21,6 +21,9 @@ pub(super) struct State {
     pub(super) entry: Entry,
     pub(super) result: Result<(), Error>,
     pub(super) snapshot: Snapshot,
+    /// The leases as a read shows them.
+    pub(super) leases: Vec<LeaseRecord>,
+    pub(super) retired: BTreeSet<LeaseId>,
     /// The keys in the host's table.
     pub(super) keys: BTreeSet<Item>,
     pub(super) events: Vec<(Item, WatchEvent)>,
@@ -28,18 +31,19 @@ pub(super) struct State {
 
 impl Default for History {
     fn default() -> Self {
-        let empty = State {
-            entry: Entry { index: LogIndex(0), term: Term(0), proposal: None },
-            result: Ok(()),
-            snapshot: Snapshot::default(),
-            keys: BTreeSet::new(),
-            events: Vec::new(),
-        };
-        Self { lessor: Lessor::new(&Config::default()), states: vec![empty] }
+        Self::starting_with(Lessor::new(&Config::default()))
     }
 }
 
 impl History {
+    pub(super) fn starting_with(mut lessor: Lessor) -> Self {
+        lessor.demote(Instant::ZERO);
+        while lessor.poll_effect().is_some() {}
+        let entry = Entry { index: LogIndex(0), term: Term(0), proposal: None };
+        let first = State::new(&lessor, entry);
+        Self { lessor, states: vec![first] }
+    }
+
     pub(super) fn push(&mut self, entry: Entry) {
         expect_eq("the index of the next entry", &self.last().next(), &entry.index);
         let command = entry.proposal.as_ref().map(|it| it.command.clone());
@@ -60,10 +64,7 @@ impl History {
                 keys.extend(command.items);
             }
         }
-        let mut snapshot = self.lessor.snapshot();
-        snapshot.leases.sort();
-        snapshot.items.sort();
-        self.states.push(State { entry, result, snapshot, keys, events });
+        self.states.push(State { result, keys, events, ..State::new(&self.lessor, entry) });
     }
 
     /// Forgets the entries after `last`, which a log that stores nothing has lost.
@@ -96,19 +97,32 @@ impl History {
         self.since(after)[1..].iter().take_while(move |state| state.entry.index <= last)
     }
 
-    /// Whether the lease has existed without a break since `index`.
+    /// Whether the lease has been renewable without a break since `index`.
     pub(super) fn has_lasted(&self, id: LeaseId, index: LogIndex) -> bool {
-        self.since(index).iter().all(|state| state.lease(id).is_some())
+        self.since(index)
+            .iter()
+            .all(|state| state.lease(id).is_some() && !state.retired.contains(&id))
     }
 }
 
 impl State {
+    fn new(lessor: &Lessor, entry: Entry) -> Self {
+        let mut snapshot = lessor.snapshot();
+        snapshot.leases.sort();
+        snapshot.items.sort();
+        let ids = || snapshot.leases.iter().map(|it| it.id);
+        let leases = ids().filter_map(|id| lessor.lookup(id)).map(|it| it.record).collect();
+        let retired = ids().filter(|id| lessor.is_retired(*id)).collect();
+        let keys = BTreeSet::new();
+        Self { entry, result: Ok(()), snapshot, leases, retired, keys, events: Vec::new() }
+    }
+
     pub(super) fn command(&self) -> Option<&Command> {
         self.entry.proposal.as_ref().map(|it| &it.command)
     }
 
     pub(super) fn lease(&self, id: LeaseId) -> Option<LeaseRecord> {
-        self.snapshot.leases.iter().copied().find(|it| it.id == id)
+        self.leases.iter().copied().find(|it| it.id == id)
     }
 
     pub(super) fn whole(&self) -> StateAt {

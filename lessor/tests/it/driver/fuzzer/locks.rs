@@ -17,6 +17,8 @@ const NAME: &str = "x";
 pub(super) struct Locks {
     pub(super) max_sessions: usize,
     pub(super) sessions: Vec<(Weak<Session>, LeaseId, Mark)>,
+    /// The leases of the sessions that a holder has closed.
+    pub(super) closed: Vec<LeaseId>,
     /// Every guard that was returned, in order.
     grants: Vec<Grant>,
 }
@@ -204,6 +206,12 @@ impl User {
                 "expected {name} to keep its lock despite a rejection, but it has lost it"
             );
             self.accept::<()>(Err(reason));
+        } else if shared.lock().one_in(3) {
+            // No other task runs before the guard is asked.
+            self.say("closes its session");
+            shared.lock().locks.closed.push(self.session.lease());
+            shared.lock().reach("a holder closes its session", true);
+            poll_once(self.session.close());
         } else {
             drop(held);
             let ticket = queue.ticket(token);

@@ -45,10 +45,13 @@ const FUZZER: Fuzzer = Fuzzer {
     situations: &[
         "a failed deletion is retried",
         "a failed deletion outlives a restart",
+        "a holder closes its session",
         "a keep-alive reaches its deadline",
         "a lock changes hands",
         "a recording has a gap",
         "a renew passes a full queue",
+        "a retired lease is not renewed",
+        "a served request times out",
         "a slow watch lags",
         "a snapshot is read after a failure",
         "a stop flushes",

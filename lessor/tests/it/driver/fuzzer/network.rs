@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use lessor::driver::proxy::{Proxy, ProxyCall, Subscription, Watcher};
 use lessor::driver::{Forward, Forwarded, Handle, Rejection, RejectionKind};
-use lessor::{Checkpoint, Command, LeaseId, MemberId, Request, RequestError};
+use lessor::{Checkpoint, Command, Error, LeaseId, MemberId, Request, RequestError};
 
 use super::log::{self, OTHER};
 use super::requests::{self, Answer};
@@ -66,6 +66,11 @@ pub(super) fn serve(world: &mut World, request: &Request) -> Answer {
     if world.log.leader != Some(OTHER) {
         return Err(RequestError::NotPrimary { leader: None });
     }
+    if let Request::Grant { id: Some(id), .. } = request
+        && world.history.latest().retired.contains(id)
+    {
+        return Err(Error::LeaseExists.into());
+    }
     if let Request::Renew { id } = *request
         && world.history.latest().lease(id).is_some_and(|it| it.remaining.is_some())
     {
@@ -121,9 +126,18 @@ async fn run_server(shared: Shared, mut proxy: Proxy, handle: Handle) {
                 shared.lock().say("  the quota rejects a claim");
                 drop(cause.send(Rejection::new(RejectionKind::Quota, "no room")));
             }
-            ProxyCall::Request(id, request, reply, _) => {
+            ProxyCall::Request(id, request, reply, cause) => {
+                let server = shared.clone();
                 let serve = async move {
-                    drop(reply.send(handle.request(request).await.map_err(Into::into)));
+                    let mut answer = handle.request(request).await.map_err(Into::into);
+                    let world = &mut *server.lock();
+                    if world.has(Fault::LossyNetwork) && world.one_in(4) {
+                        world.say("  a remote client times out, and is told the cause");
+                        world.reach("a served request times out", answer.is_ok());
+                        drop(cause.send(Rejection::new(RejectionKind::Unavailable, "no response")));
+                        answer = Err(RequestError::Unknown);
+                    }
+                    drop(reply.send(answer));
                 };
                 tasks.insert(id, shared.spawn(serve));
             }

@@ -115,7 +115,8 @@ pub(super) fn answer(request: &Request, state: &State) -> Option<Answer> {
         | Request::Claim { .. } => result?.map(|()| Response::Applied { index }),
         Request::Host(_) => result?.map(|()| Response::Host { index, reply: host::reply(index) }),
         Request::Renew { .. } => {
-            found.map(|it| Response::Renewed { ttl: it.ttl }).ok_or(Error::LeaseNotFound)
+            let renewable = found.filter(|it| !state.retired.contains(&it.id));
+            renewable.map(|it| Response::Renewed { ttl: it.ttl }).ok_or(Error::LeaseNotFound)
         }
         Request::Lookup { id } => {
             let status = |record| LeaseStatus { record, remaining, items: items(*id).collect() };
@@ -130,7 +131,7 @@ pub(super) fn answer(request: &Request, state: &State) -> Option<Answer> {
             Ok(Response::Items(found.map(|_| page.collect())))
         }
         Request::Leases { limit, .. } => {
-            let page = state.snapshot.leases.iter().take(*limit);
+            let page = state.leases.iter().take(*limit);
             let page =
                 page.map(|it| Lease { record: *it, expiry: None, items: items(it.id).count() });
             Ok(Response::Leases(page.collect()))

@@ -141,6 +141,9 @@ pub(super) async fn session(Client { shared, handle, name, turn }: Client) {
         reason = shared.checking(session.lost(), rule) => {
             shared.lock().say(format_args!("  {name} is told: {reason}"));
             let Error::SessionLost(cause) = &reason else {
+                if reason == Error::SessionClosed && shared.lock().locks.closed.contains(&id) {
+                    return;
+                }
                 return assert!(has_ended(&shared.lock(), &reason), "expected a loss, but got: {reason}");
             };
             promise.check_error(&shared.lock(), cause);

@@ -22,6 +22,7 @@ pub(super) enum Action {
     Read,
     ChangeRole,
     Load,
+    Claim,
     Watch,
     Subscribe,
     GrantShortLeases,
@@ -65,6 +66,7 @@ pub(super) fn offer(world: &World, clients: usize, offers: &mut Offers<Action>) 
     offers.add(when(has_room, 8), Action::Read);
     offers.add(when(has_room, if log.leader.is_none() { 30 } else { 1 }), Action::ChangeRole);
     offers.optional(when(has_room, 4), Action::Load);
+    offers.add(when(has_room && world.has(Fault::LossyNetwork), 15), Action::Claim);
     offers.optional(when(has_room, 5), Action::Watch);
     offers.optional(when(has_room && subscribers < 2, 10), Action::Subscribe);
     offers.add(when(has_room && subscribers > 0, 3), Action::GrantShortLeases);
@@ -130,6 +132,7 @@ pub(super) async fn take(harness: &mut Harness<'_>, action: Action) {
             4 | 5 => harness.start(calls::flood),
             _ => harness.start(calls::burst),
         },
+        Action::Claim => harness.start(calls::claims),
         Action::Watch => harness.start(watches::watch),
         // The model of a stream is exact only if no batch is in flight.
         Action::Subscribe => {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use lessor::backend::{
     Backend, BackendError, LockCheck, MemoryBackend, RedbBackend, Stored, Undeleted,
 };
-use lessor::{Change, Digest, Instant, LogIndex, StateAt, Transaction};
+use lessor::{Change, Digest, Instant, Lessor, LogIndex, Snapshot, StateAt, Transaction, Write};
 use test_support::disk;
 
 use super::engine::OpenFault;
@@ -35,6 +35,8 @@ pub(super) struct StoreState {
     pub(super) has_path: bool,
     pub(super) defers: bool,
     pub(super) has_lock_check: bool,
+    /// What a new store gets before its first engine.
+    pub(super) first: Option<Transaction>,
     pub(super) directory: Directory,
     pub(super) inode: Inode,
     pub(super) damage: Option<Damage>,
@@ -102,6 +104,15 @@ pub(super) fn damage(world: &mut World) {
     }
 }
 
+/// The transaction that gives an empty store this state.
+pub(super) fn filling(lessor: &Lessor) -> Transaction {
+    let Snapshot { leases, items } = lessor.snapshot();
+    let items = items.into_iter().map(|(item, id)| Write::PutItem(item, id));
+    let changes = leases.into_iter().map(Write::PutLease).chain(items).map(Change::Write).collect();
+    let digest = lessor.digest();
+    Transaction { after: LogIndex(0), applied: LogIndex(0), digest, reset: false, changes }
+}
+
 /// The rule for an idle driver.
 pub(super) fn check(world: &World) {
     if let Some(since) = world.store.deferred_since {
@@ -130,6 +141,7 @@ impl TestStore {
             );
         }
         let mut redb = opening::race(&mut world);
+        intact(world.store.first.take().map_or(Ok(()), |first| redb.commit(first)));
         world.store.inode = world.store.directory.find(STORE).unwrap();
         if world.store.host != Host::Nothing {
             let shared = shared.clone();
@@ -161,7 +173,8 @@ impl TestStore {
         world.store.deferred_since = None;
         Self {
             redb,
-            memory: (applied == LogIndex(0)).then(|| MemoryBackend::new().with_id_salt(id_salt)),
+            memory: (state == StateAt::default())
+                .then(|| MemoryBackend::new().with_id_salt(id_salt)),
             deferred: None,
             replies: Vec::new(),
             shared: shared.clone(),
