@@ -53,7 +53,7 @@ impl Metrics {
         );
         describe_counter!(SNAPSHOTS_SENT, "Snapshot transfers that this member has started");
         describe_gauge!(LOG_BYTES, "The size of the uncompacted log");
-        describe_gauge!(SPLIT_BRAIN, "1 if a rival cluster serves beside this one, else 0");
+        describe_gauge!(SPLIT_BRAIN, "1 if a conflicting cluster serves beside this one, else 0");
         describe_histogram!(SAVES, "How long a save of the log takes, with its fsync");
         describe_counter!(SENT, "Bytes of Raft messages for a peer");
         describe_counter!(RECEIVED, "Bytes of Raft messages from a peer");

@@ -41,7 +41,7 @@ impl FileCampaign {
         self.files.iter().map(FileTally::verdict).max().unwrap_or(Verdict::Vacuous)
     }
 
-    /// For each file, the number of seeds that have asked its question.
+    /// For each file, the number of seeds that have exercised its expectation.
     pub(crate) fn asked(&self) -> Vec<usize> {
         self.files.iter().map(|file| file.tally.asked()).collect()
     }
@@ -89,7 +89,7 @@ impl FileTally {
     }
 
     pub(crate) fn verdict(&self) -> Verdict {
-        // The seeds that were not run here may ask the question.
+        // The seeds that were not run here may exercise the expectation.
         let is_whole = self.tally.campaign.of == 1 && self.tally.ended == Ended::Done;
         let is_vacuous = is_whole && (self.is_vacuous() || self.tally.asked() == 0);
         self.tally.worst().max(if is_vacuous { Verdict::Vacuous } else { Verdict::Clean })

@@ -50,7 +50,7 @@ impl<T> Summary<'_, T> {
         for (label, text) in setting.into_iter().filter(|_| is_full) {
             lines.extend(text.map(|text| format!("  {label}: {text}\n")));
         }
-        let shows_schedule = is_full && self.script.derives_moments();
+        let shows_schedule = is_full && self.script.derives_start_times();
         let moments = self.script.describe_moments();
         let write = self.script.step_writer();
         let mut counts = self.file.steps.iter();

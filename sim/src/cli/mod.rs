@@ -316,6 +316,6 @@ Examples:
 Exit codes:
   0 clean · 1 a safety property or an expectation failed · 2 bad input or usage ·
   3 a liveness property failed · 4 nothing ran · 5 two replays of a seed differ ·
-  6 vacuous: a file did not ask its question, or a campaign never reached something it should ·
+  6 vacuous: a file did not exercise its expectation, or a campaign never reached something it should ·
   70 the testbed itself failed ·
   125 the scenario needs another version · 130 interrupted";

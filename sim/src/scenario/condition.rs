@@ -77,7 +77,7 @@ impl ScriptExpect {
 
     /// Sets the times of a check that counts from this moment.
     pub(crate) fn count_from(&mut self, moment: Duration) {
-        let (Start::AfterStrike(gap) | Start::AfterEnd(gap)) = self.start else { return };
+        let (Start::AfterEffect(gap) | Start::AfterEnd(gap)) = self.start else { return };
         // A second holder does harm at any moment, so the whole time is checked.
         let is_period = matches!(self.condition, Condition::Lock(_, LockHolders::AtMost(_)));
         self.to = (is_period && !gap.is_zero()).then_some(moment + gap);

@@ -1,4 +1,4 @@
-//! Designs the experiment for a file in the short form: its log, the [moments](super::moments) of its steps, its length
+//! Designs the experiment for a file in the short form: its log, the [moments](super::start_times) of its steps, its length
 //! and its checks. This follows the draw of the file's ranges, so that each seed's times fit its TTLs.
 
 use std::collections::BTreeSet;
@@ -156,7 +156,7 @@ impl Script {
             expect.start = start;
             match start {
                 Start::Fixed => {}
-                Start::AfterStrike(_) => expect.count_from(began),
+                Start::AfterEffect(_) => expect.count_from(began),
                 Start::AfterEnd(_) => expect.count_from(end),
             }
             needed = needed.max(expect.to.unwrap_or(expect.at));

@@ -19,7 +19,7 @@ pub(crate) struct Settings {
     pub(crate) late_roles: bool,
     /// Whether the built-in store defers commits on the Raft host, as that of `lessor-server` does.
     pub(crate) defers_commits: bool,
-    /// Whether a crash during a commit that ends too soon for it strikes in the log's next write.
+    /// Whether a crash during a commit that ends too soon for it takes effect in the log's next write.
     pub(crate) defers_crashes: bool,
     /// Whether the operator registers a member's address before adding it, as `etcdctl member add` does.
     pub(crate) registers_addresses: bool,

@@ -314,7 +314,7 @@ impl FaultKind {
         self.into()
     }
 
-    /// Whether events announce the fault as it strikes. Some checkers then stop waiting for a promise. The other faults
+    /// Whether events announce the fault as it takes effect. Some checkers then stop waiting for a promise. The other faults
     /// act through primitive ones, or excuse only [the part that they impair](Self::impairs).
     pub(crate) fn is_primitive(self) -> bool {
         use FaultKind::{Client, Descriptors, EditStore, Flap, Trigger};

@@ -156,7 +156,7 @@ impl Script {
             .find(|it| it.action.is_harmful() && it.at > start && is_fixed(it))?;
         let at = match step.start {
             Start::Fixed => Span(step.at).to_string(),
-            Start::AfterStrike(gap) => format!("+{}", Span(gap)),
+            Start::AfterEffect(gap) => format!("+{}", Span(gap)),
             Start::AfterEnd(_) => return None,
         };
         Some(format!(

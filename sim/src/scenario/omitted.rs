@@ -149,7 +149,7 @@ impl Omitted {
                         step.remove("repeat");
                     }
                     if number > 0 && start != Some(Start::Fixed) {
-                        start = Some(Start::AfterStrike(Duration::ZERO));
+                        start = Some(Start::AfterEffect(Duration::ZERO));
                     }
                     // A name stands for the member of the last round.
                     if round + 1 < rounds {
@@ -175,7 +175,7 @@ impl Omitted {
             Start::AfterEnd(length("wait", &wait)?)
         } else if let Some(gap) = word(step, "at").and_then(|at| at.strip_prefix('+')) {
             let message = format!("`at` must be `+` and then {}", span::FORM);
-            Start::AfterStrike(
+            Start::AfterEffect(
                 span::parse(gap).ok_or_else(|| diagnostic(step["at"].span(), message))?,
             )
         } else {
@@ -222,7 +222,7 @@ impl Omitted {
                 CheckTime::Stated(Start::AfterEnd(length("wait", wait)?))
             }
             (Some(within), None) if !is_stated && !has(&["every"]) && !self.steps.is_empty() => {
-                CheckTime::Stated(Start::AfterStrike(length("within", within)?))
+                CheckTime::Stated(Start::AfterEffect(length("within", within)?))
             }
             (Some(time), _) | (_, Some(time)) => {
                 let message = "this time counts from the last step, so it needs a step, and no other time or `every`";

@@ -206,7 +206,7 @@ fn log(scenario: &Script) -> Fields {
 fn step(step: &ScriptStep) -> Fields {
     let mut fields = match step.start {
         Start::Fixed => Fields::default().span("at", step.at),
-        Start::AfterStrike(gap) => {
+        Start::AfterEffect(gap) => {
             Fields::default().field("at", quoted(&format!("+{}", Span(gap))))
         }
         Start::AfterEnd(gap) => Fields::default().span("wait", gap),
@@ -322,7 +322,7 @@ fn herd(herd: &Herd) -> Fields {
 pub(super) fn expectation(expect: &ScriptExpect) -> Fields {
     let none = Fields::default();
     let times = match (expect.start, expect.to) {
-        (Start::AfterStrike(gap), _) => none.span("within", gap),
+        (Start::AfterEffect(gap), _) => none.span("within", gap),
         (Start::AfterEnd(gap), _) => none.span("wait", gap),
         (Start::Fixed, None) => none.span("at", expect.at),
         (Start::Fixed, Some(to)) => none.span("from", expect.at).span("to", to),

@@ -36,12 +36,12 @@ impl Runner {
         &self,
         failures: &mut Vec<(String, Failure)>,
     ) -> Result<Option<Script>, Failure> {
-        if self.surveyed.is_none() {
+        if self.calibrated.is_none() {
             return Ok(None);
         }
         let mut scenario = self.deployed.baseline();
         scenario.duration += self.overtime;
-        let outcome = self.run_survey(&scenario)?;
+        let outcome = self.run_calibration(&scenario)?;
         if outcome.summary.is_complete {
             self.report_gaps(&scenario, &outcome)?;
         }
@@ -132,9 +132,12 @@ impl Runner {
                 && clients().all(|it| outcome.summary.lives.get(it).is_some_and(returns_at_once))
     }
 
-    /// The survey counts too, because a client with a connection in a static works only in the first run.
+    /// The calibration counts too, because a client with a connection in a static works only in the first run.
     fn reaches(&self, outcome: &Outcome, client: &str, windows: &[ClientWindow]) -> bool {
-        self.windows().into_iter().chain(&outcome.survey).any(|it| it.has_seen(client, windows))
+        self.windows()
+            .into_iter()
+            .chain(&outcome.calibration)
+            .any(|it| it.has_seen(client, windows))
     }
 
     fn gap(&self, scenario: &Script, outcome: &Outcome, client: &str) -> Option<Gap> {

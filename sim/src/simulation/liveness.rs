@@ -58,8 +58,9 @@ impl Runner {
     /// Warns of a client that keeps its connection from one run to the next.
     pub(super) fn check_static_connections(&self) -> Result<(), Failure> {
         let connected = self.totals().connected.clone();
-        let surveyed = self.surveyed.iter().flat_map(|survey| &survey.summary.connected);
-        for client in surveyed.filter(|client| !connected.contains(*client)) {
+        let calibrated =
+            self.calibrated.iter().flat_map(|calibration| &calibration.summary.connected);
+        for client in calibrated.filter(|client| !connected.contains(*client)) {
             let text = format!(
                 "client {client:?} has connected in the first run, and in no seed. {STATIC_CLIENT}"
             );
@@ -116,7 +117,7 @@ impl Runner {
         for warning in &outcome.summary.warnings {
             let _ = write!(text, "\nat end:   {warning}");
         }
-        let runs = self.surveyed.iter().chain([outcome]);
+        let runs = self.calibrated.iter().chain([outcome]);
         let connected = BTreeSet::from_iter(runs.flat_map(|run| &run.summary.connected));
         for client in outcome.summary.unconnected.iter().filter(|it| connected.contains(it)) {
             let _ = write!(

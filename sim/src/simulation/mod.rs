@@ -495,7 +495,7 @@ impl<S: Debug + Send + 'static> Simulation<S> {
             keeps_going: self.keeps_going,
             denial: self.denial,
             warnings: self.warnings,
-            surveyed: None,
+            calibrated: None,
             question: None,
             invocation,
             is_exercised,

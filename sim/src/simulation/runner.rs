@@ -14,7 +14,7 @@ use super::liveness::Denial;
 use super::script::{Invariant, Question};
 use crate::campaign::moved_cuts::failing_variant;
 use crate::campaign::seeds::Tally;
-use crate::generate::{Deployed, Plan, Survey};
+use crate::generate::{Calibration, Deployed, Plan};
 use crate::model::harness::Record;
 use crate::scenario::{Script, ScriptStep};
 use crate::world::Severity;
@@ -42,8 +42,8 @@ pub(super) struct Runner {
     pub(super) denial: Denial,
     /// The kinds of the monitor's warnings, the gravest first.
     pub(super) warnings: &'static [&'static str],
-    /// The outcome of the survey run, which finds the windows that faults aim at.
-    pub(super) surveyed: Option<Outcome>,
+    /// The outcome of the calibration run, which finds the windows that faults aim at.
+    pub(super) calibrated: Option<Outcome>,
     pub(super) question: Option<Question>,
     pub(super) invocation: Invocation,
     /// Set once a client uses the state, if there are invariants.
@@ -56,7 +56,7 @@ pub(super) struct Runner {
 /// What a simulation tests.
 #[derive(Clone, Copy)]
 pub(super) enum Mode {
-    /// The application's clients. Faults aim at the windows that a survey finds.
+    /// The application's clients. Faults aim at the windows that a calibration finds.
     Application,
     /// The members as well as the clients, under a swarm of all faults.
     Members,
@@ -107,7 +107,7 @@ impl Runner {
         let has_seeds = !self.invocation.seeds.is_empty();
         if let Some(at) = self.invocation.breakpoint.take() {
             if has_seeds {
-                self.survey()?;
+                self.calibration()?;
             }
             let scenario = match self.invocation.seeds.clone().next() {
                 Some(seed) => self.scenario(seed),
@@ -118,7 +118,7 @@ impl Runner {
         let mut failures = self.replay_files()?;
         let mut failed_baseline = None;
         if has_seeds && (failures.is_empty() || self.keeps_going) {
-            self.survey()?;
+            self.calibration()?;
             self.check_fault_length();
             // The conditions of a test with a script may rely on its steps.
             failed_baseline = self.judge_baseline(&mut failures)?.filter(|_| script.is_none());
@@ -218,30 +218,30 @@ impl Runner {
         Ok(())
     }
 
-    /// Runs the survey, which finds the windows that the application reaches and how long its runs must be. The
-    /// survey's verdict is ignored.
-    pub(super) fn survey(&mut self) -> Result<(), Failure> {
-        if !matches!(self.mode, Mode::Application) || self.surveyed.is_some() {
+    /// Runs the calibration, which finds the windows that the application reaches and how long its runs must be. The
+    /// calibration's verdict is ignored.
+    pub(super) fn calibration(&mut self) -> Result<(), Failure> {
+        if !matches!(self.mode, Mode::Application) || self.calibrated.is_some() {
             return Ok(());
         }
-        self.surveyed = Some(self.run_survey(&self.deployed.survey().1)?);
+        self.calibrated = Some(self.run_calibration(&self.deployed.calibration().1)?);
         let longest =
             self.ttls().filter(|ttl| *ttl <= LONGEST_FOLLOWED_TTL).max().unwrap_or_default();
         let needed = Duration::from_secs((longest * TTLS_PER_RUN).as_secs());
         if self.follows_ttls && needed > self.deployed.empty.duration {
             self.deployed.empty.duration = needed;
             // A client that keeps its connection in a static connects only in the first run.
-            let connected = self.surveyed.take().map(|first| first.summary.connected);
-            let mut again = self.run_survey(&self.deployed.survey().1)?;
+            let connected = self.calibrated.take().map(|first| first.summary.connected);
+            let mut again = self.run_calibration(&self.deployed.calibration().1)?;
             again.summary.connected.extend(connected.into_iter().flatten());
-            self.surveyed = Some(again);
+            self.calibrated = Some(again);
         }
         Ok(())
     }
 
-    /// The TTLs that the clients ask for in the survey, in ascending order.
+    /// The TTLs that the clients ask for in the calibration, in ascending order.
     pub(super) fn ttls(&self) -> impl Iterator<Item = Duration> {
-        self.windows().into_iter().flat_map(Survey::ttls)
+        self.windows().into_iter().flat_map(Calibration::ttls)
     }
 
     /// Warns if the drawn faults are too short for any lease to expire.
@@ -259,18 +259,18 @@ impl Runner {
     }
 
     /// Runs a scenario, and records the windows that its clients reach.
-    pub(super) fn run_survey(&self, scenario: &Script) -> Result<Outcome, Failure> {
-        let (survey, _) = self.deployed.survey();
-        // The survey run must not count as reaching a situation, so restore the flags afterwards.
+    pub(super) fn run_calibration(&self, scenario: &Script) -> Result<Outcome, Failure> {
+        let (calibration, _) = self.deployed.calibration();
+        // The calibration run must not count as reaching a situation, so restore the flags afterwards.
         let flags = &self.executor.flags;
         let before = Vec::from_iter(flags.iter().map(|flag| flag.load(Ordering::Relaxed)));
-        let result = self.execute(scenario, &Job::Survey(survey), None);
+        let result = self.execute(scenario, &Job::Calibration(calibration), None);
         flags.iter().zip(before).for_each(|(flag, was)| flag.store(was, Ordering::Relaxed));
         result
     }
 
-    pub(super) fn windows(&self) -> Option<&Survey> {
-        self.surveyed.as_ref()?.survey.as_ref()
+    pub(super) fn windows(&self) -> Option<&Calibration> {
+        self.calibrated.as_ref()?.calibration.as_ref()
     }
 
     pub(super) fn scenario(&self, seed: u64) -> Script {

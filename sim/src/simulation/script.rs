@@ -11,7 +11,7 @@ use super::runner::{Mode, Runner};
 use crate::campaign::answers::Answer;
 use crate::campaign::results::FileResults;
 use crate::campaign::summary::Summary;
-use crate::generate::{Survey, kind_of};
+use crate::generate::{Calibration, kind_of};
 use crate::host::lock;
 use crate::model::text::count;
 use crate::record::fulfilment::{Checked, Status};
@@ -109,7 +109,7 @@ impl Question {
 impl Runner {
     pub(super) fn ask(&mut self, file: &Script, invariants: Vec<Invariant>) -> Result<(), Failure> {
         if file.has_defaults() {
-            self.survey()?;
+            self.calibration()?;
         }
         let fingerprint = file.fingerprint();
         let name = &file.name;
@@ -151,7 +151,7 @@ impl Runner {
             config: Some(config).filter(|it| *it != lessor::Config::default()),
             min_duration: if self.follows_ttls { Duration::ZERO } else { of_test.duration },
             ttl: longest.or(self.ttls().next().and(Some(LONGEST_ASSUMED_TTL))),
-            start_up: self.windows().map_or(Duration::ZERO, Survey::start_up),
+            start_up: self.windows().map_or(Duration::ZERO, Calibration::start_up),
         }
     }
 

@@ -253,7 +253,7 @@ impl World {
         if let Some(end) = self.steps.take_downtime(self.run.now(), member, armed) {
             self.agenda.plan(end, Due::Restart(member, self.process_number(member)));
         }
-        self.follow_story();
+        self.run_scheduler();
         if !self.allows_faults() {
             self.agenda.plan(self.now() + RESTART_DELAY, Due::Revive(member));
         }

@@ -25,7 +25,7 @@ use self::parts::observers::Observers;
 use self::parts::roles::Roles;
 use self::parts::run::{Phase, Run};
 use self::parts::steps::{Steps, Task};
-use self::story::Story;
+use self::scheduler::StepScheduler;
 use crate::env::lessee::Lessee;
 use crate::judge::parts::Parts;
 use crate::judge::{Event, Finding, Kind, Registry, Role, Topic};
@@ -54,8 +54,8 @@ mod replication;
 mod report;
 mod requests;
 mod roles;
+mod scheduler;
 mod store;
-mod story;
 mod streams;
 mod tap;
 #[cfg(test)]
@@ -89,7 +89,7 @@ pub(crate) struct World {
     deployment: Deployment,
 
     steps: Steps,
-    story: Option<Story>,
+    scheduler: Option<StepScheduler>,
     expectations: Expectations,
     roles: Roles,
     faults: Faults,
@@ -117,7 +117,7 @@ impl World {
             network: Network::new(scenario),
             deployment: Deployment::new(scenario),
             steps: Steps::new(scenario),
-            story: None,
+            scheduler: None,
             expectations: Expectations::default(),
             roles: Roles::new(scenario.seed),
             faults: Faults::default(),
@@ -161,8 +161,8 @@ impl World {
                 self.plan_expectation(number);
             }
         }
-        self.story = Story::new(&self.scenario, self.observers.fulfilment_mut().origin);
-        self.follow_story();
+        self.scheduler = StepScheduler::new(&self.scenario, self.observers.fulfilment_mut().origin);
+        self.run_scheduler();
         let scenario = &self.scenario;
         let rate = scenario.clocks.lessees_ppm;
         for herd in &scenario.herds {
@@ -189,14 +189,14 @@ impl World {
         }
     }
 
-    /// The time of a timer that the [story](story) may have postponed.
+    /// The time of a timer that the [scheduler](scheduler) may have postponed.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others keep their times")]
     fn time_of(&self, due: &Due) -> Option<Duration> {
         match *due {
             Due::Expect(number) => Some(self.expectations[number].expect.at),
             Due::ExpectEnds(number) => self.expectations[number].expect.to,
             Due::Ending => self.scenario.ending.as_ref().map(|ending| ending.at),
-            Due::Client(ClientDue::Finish) => self.story.as_ref().map(|_| self.finish_at()),
+            Due::Client(ClientDue::Finish) => self.scheduler.as_ref().map(|_| self.finish_at()),
             _ => None,
         }
     }
@@ -299,9 +299,9 @@ impl World {
                 Due::FirstPrimary(waited) => self.await_first_primary(waited),
                 Due::Step(step) => {
                     self.step(step);
-                    self.follow_story();
+                    self.run_scheduler();
                 }
-                Due::Story => self.follow_story(),
+                Due::Scheduler => self.run_scheduler(),
                 Due::Expect(number) => self.begin_expectation(number),
                 Due::ExpectEnds(number) => self.end_expectation(number),
                 Due::HerdClient(_) | Due::Retry(_) if self.run.phase() == Phase::Audit => {}

@@ -84,7 +84,7 @@ impl World {
                 self.steps.take_answer(step);
                 self.steps.set_end(step, self.now());
                 self.faults.outcomes.require_because(step, &self.steps.no_effect(step), &why);
-                self.follow_story();
+                self.run_scheduler();
             }
             Caller::Herd(number) if matches!(request, Request::Attach { .. }) => {
                 let now = self.now();
@@ -120,7 +120,7 @@ impl World {
         }
         self.steps.set_end(step, promotion.unwrap_or(self.now()));
         self.check_answer(step);
-        self.follow_story();
+        self.run_scheduler();
     }
 
     /// Sends the next request of a herd's client.

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use lessor::MemberId;
 
+use self::calibration::Calibration;
 use self::kinds::kind_of;
 use self::servers::{add_behaviours, add_member_changes, add_server_faults};
-use self::survey::Survey;
 use self::targeted::{Targeted, member_faults};
 use super::clients::{client_faults, client_step, correlated, longest_fault_ms, single_cut_offs};
 use super::draw::Draw;
@@ -18,10 +18,10 @@ use crate::scenario::deployment::Settings;
 use crate::scenario::operation::{Activity, Procedure, Workload};
 use crate::scenario::{Ending, MemberClock, PartName, Script, ScriptStep, Span};
 
+pub(super) mod calibration;
 pub(super) mod kinds;
 mod rotation;
 mod servers;
-pub(super) mod survey;
 mod targeted;
 
 /// Elections take as long as in production, with a third of the heartbeats.
@@ -45,13 +45,13 @@ pub(crate) struct Deployed {
 pub(crate) type Plan = fn(&mut dyn FnMut(u32) -> u32) -> Vec<&'static str>;
 
 impl Deployed {
-    /// Returns an empty survey, and the scenario whose run fills it in.
-    pub(crate) fn survey(&self) -> (Survey, Script) {
-        let survey = Survey::new(self.limits().until);
+    /// Returns an empty calibration, and the scenario whose run fills it in.
+    pub(crate) fn calibration(&self) -> (Calibration, Script) {
+        let calibration = Calibration::new(self.limits().until);
         let mut steps = vec![await_leader()];
-        steps.extend(survey.steps(&self.clients));
+        steps.extend(calibration.steps(&self.clients));
         steps.retain(|step| !self.leaves_out(step));
-        (survey, self.scenario(0, steps))
+        (calibration, self.scenario(0, steps))
     }
 
     /// Returns the scenario without faults.
@@ -64,16 +64,24 @@ impl Deployed {
         scenario
     }
 
-    /// Generates a scenario that tests the application, with faults aimed at the windows in the survey.
-    pub(crate) fn targeted(&self, seed: u64, survey: &Survey) -> Script {
+    /// Generates a scenario that tests the application, with faults aimed at the windows in the calibration.
+    pub(crate) fn targeted(&self, seed: u64, calibration: &Calibration) -> Script {
         let mut draw = Draw::stream(seed, "application/faults");
         let mut steps = Vec::from_iter(draw.chance(90).then(await_leader));
         let clients = &self.clients;
         let limits = self.limits();
         let has_servers = self.has_servers;
         let has_connections = self.needs_raft();
-        Targeted { draw, survey, clients, limits, has_servers, has_connections, steps: &mut steps }
-            .add_faults(seed);
+        Targeted {
+            draw,
+            calibration,
+            clients,
+            limits,
+            has_servers,
+            has_connections,
+            steps: &mut steps,
+        }
+        .add_faults(seed);
         let mut scenario = self.scenario(seed, steps);
         scenario.deployment.election_ticks = ELECTION_TICKS;
         add_behaviours(&mut scenario, self.behaviours, self.limits().until);

@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
+use super::calibration::{Calibration, Site};
 use super::rotation::rotate;
 use super::servers::{self, ServerFault};
-use super::survey::{Site, Survey};
 use crate::generate::clients::{client_step, longest_fault_ms};
 use crate::generate::draw::Draw;
 use crate::generate::swarm::faults::Limits;
@@ -26,7 +26,7 @@ const WATCHES: [&str; 2] = ["Watch", "Observe"];
 
 pub(super) struct Targeted<'a> {
     pub(super) draw: Draw,
-    pub(super) survey: &'a Survey,
+    pub(super) calibration: &'a Calibration,
     pub(super) clients: &'a [String],
     pub(super) limits: Limits,
     pub(super) has_servers: bool,
@@ -57,9 +57,9 @@ enum ClusterFault {
 
 impl Targeted<'_> {
     pub(super) fn add_faults(&mut self, seed: u64) {
-        let survey = self.survey;
+        let calibration = self.calibration;
         let with_actions = |site| self.actions(site).into_iter().map(move |action| (site, action));
-        let pairs = Vec::from_iter(survey.sites().iter().flat_map(with_actions));
+        let pairs = Vec::from_iter(calibration.sites().iter().flat_map(with_actions));
         for (site, action) in rotate(&pairs, "pairs", seed, &PAIRS_PER_SEED) {
             self.add_pair(site, *action);
         }
@@ -94,10 +94,10 @@ impl Targeted<'_> {
             ClientWindow::Write => vec![Kill],
             ClientWindow::Send => vec![Pause, Kill, Delay, Disconnect, Partition, HalfOpen],
         };
-        let acquires = self.survey.reaches(ClientWindow::Acquire);
+        let acquires = self.calibration.reaches(ClientWindow::Acquire);
         let has_connections = self.has_connections || site.window == ClientWindow::Send;
         actions.retain(|it| (*it != Overtake || acquires) && (*it != HalfOpen || has_connections));
-        actions.extend(self.survey.handles_stop().then_some(Stop));
+        actions.extend(self.calibration.handles_stop().then_some(Stop));
         actions
     }
 
@@ -120,7 +120,7 @@ impl Targeted<'_> {
             let most = if site.window == ClientWindow::Await { 60 } else { 4 };
             (Duration::ZERO, self.draw.below(count.min(most)))
         };
-        let acquires = site.recurs && self.survey.reaches(ClientWindow::Acquire);
+        let acquires = site.recurs && self.calibration.reaches(ClientWindow::Acquire);
         let holder = (acquires && client.is_none() && self.draw.chance(50)).then_some(true);
         let on = Some(site.window);
         let call = site.call.clone();
@@ -138,20 +138,20 @@ impl Targeted<'_> {
         };
         let mut all = Vec::from([Pause, Kill, CutOff, Disconnect].map(Episode::Any));
         all.extend((self.limits.members > 1).then_some(Episode::LoseMember));
-        all.extend(self.survey.handles_stop().then_some(Episode::Any(Stop)));
+        all.extend(self.calibration.handles_stop().then_some(Episode::Any(Stop)));
         if self.clients.len() > 1 {
             all.extend([Some(Kill), Some(Disconnect), Some(Pause), None].map(Episode::Together));
         }
-        if self.survey.reaches(ClientWindow::Clock) {
+        if self.calibration.reaches(ClientWindow::Clock) {
             all.extend([ClockBack, ClockForward].map(Episode::ClockStep));
         }
-        if self.survey.reaches(ClientWindow::TryCall) {
+        if self.calibration.reaches(ClientWindow::TryCall) {
             all.push(Episode::Last(ClientAction::HangCalls));
         }
-        if self.survey.reaches(ClientWindow::Send) {
+        if self.calibration.reaches(ClientWindow::Send) {
             all.push(Episode::Last(HalfOpen));
         }
-        if !self.survey.callers(&WATCHES).is_empty() {
+        if !self.calibration.callers(&WATCHES).is_empty() {
             all.extend([Disconnect, HalfOpen].map(Episode::BrokenWatch));
         }
         all
@@ -160,7 +160,7 @@ impl Targeted<'_> {
     fn add_episode(&mut self, episode: Episode) {
         let at = self.early_moment();
         // Without a client's name, the fault hits the client that acquired last.
-        let is_named = !self.survey.reaches(ClientWindow::Acquire) || self.draw.chance(40);
+        let is_named = !self.calibration.reaches(ClientWindow::Acquire) || self.draw.chance(40);
         let client = is_named.then(|| self.draw.pick(self.clients));
         let lasts = self.span();
         match episode {
@@ -197,7 +197,7 @@ impl Targeted<'_> {
                 self.push(at, &ClientFault::new(action, lasts, client));
             }
             Episode::BrokenWatch(action) => {
-                let client = Some(self.draw.pick(&self.survey.callers(&WATCHES)));
+                let client = Some(self.draw.pick(&self.calibration.callers(&WATCHES)));
                 let fault = ClientFault::new(action, lasts, client);
                 servers::break_streams(&mut self.draw, at, &fault, self.limits.until, self.steps);
             }
@@ -221,8 +221,9 @@ impl Targeted<'_> {
 
     /// Draws a fault's duration. Most bugs need a fault that outlasts a lease.
     fn span(&mut self) -> Span {
-        let ttls =
-            Vec::from_iter(self.survey.ttls().filter(|ttl| can_outlast(self.limits.until, *ttl)));
+        let ttls = Vec::from_iter(
+            self.calibration.ttls().filter(|ttl| can_outlast(self.limits.until, *ttl)),
+        );
         if !ttls.is_empty() && self.draw.chance(25) {
             let ttl = self.draw.pick(&ttls);
             return Span(ttl + EXPIRY_MARGIN + self.draw.moment(ttl / 2 + EXPIRY_MARGIN));

@@ -5,7 +5,7 @@ use std::time::Duration;
 use lessor::Request;
 
 use super::client::Process;
-use crate::generate::Survey;
+use crate::generate::Calibration;
 use crate::judge::RecipeEvent;
 use crate::judge::Topic;
 use crate::model::text::name_of_request;
@@ -47,7 +47,7 @@ impl World {
     ) {
         let now = self.now();
         let name = self.clients.name(client);
-        self.clients.survey(|survey| survey.record(now, name, window, call));
+        self.clients.calibration(|calibration| calibration.record(now, name, window, call));
         if let Some((step, fault)) = self.clients.trigger(client, window, call) {
             self.inject_client_fault(step, client, &fault);
         }
@@ -65,13 +65,13 @@ impl World {
     }
 
     pub(crate) fn client_asks_for_lease(&mut self, ttl: Duration) {
-        self.clients.survey(|survey| survey.record_ttl(self.now(), ttl));
+        self.clients.calibration(|calibration| calibration.record_ttl(self.now(), ttl));
     }
 
     /// A client has a handler for a graceful stop.
     pub(crate) fn client_awaits_stop(&mut self, client: usize) {
         self.clients[client].await_stop();
-        self.clients.survey(Survey::record_stop_handler);
+        self.clients.calibration(Calibration::record_stop_handler);
     }
 
     /// Handles a task that is about to continue from an `await`. Returns the time until which it is stalled.
@@ -119,7 +119,7 @@ impl World {
     )]
     pub(crate) fn catch_sigterm(&mut self) {
         self.clients.catch_sigterm = true;
-        self.clients.survey(Survey::record_stop_handler);
+        self.clients.calibration(Calibration::record_stop_handler);
     }
 
     fn inject_client_fault(&mut self, step: usize, client: usize, fault: &ClientFault) {

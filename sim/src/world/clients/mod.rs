@@ -29,7 +29,7 @@ use self::locks::Locks;
 pub(super) use self::recipes::Recipes;
 pub(crate) use self::summary::{Life, Summary};
 pub use self::summary::{Severity, UNRENEWED_LEASE, Warning};
-use crate::generate::Survey;
+use crate::generate::Calibration;
 use crate::generate::draw::Draw;
 use crate::model::text::name_of_request;
 use crate::record::fulfilment::Contender;
@@ -54,8 +54,8 @@ pub(crate) struct Clients {
     armed: Vec<(usize, ClientFault)>,
     /// Faults that have begun, and have yet to change anything.
     latent: Vec<faults::Latent>,
-    /// Set in the survey run, which records the windows that the clients reach.
-    survey: Option<Arc<Mutex<Survey>>>,
+    /// Set in the calibration run, which records the windows that the clients reach.
+    calibration: Option<Arc<Mutex<Calibration>>>,
     /// Filled at the end of a run.
     summary: Arc<Mutex<Summary>>,
     /// How many turns the clients' processes have had. Counted only if the test allows crashes.
@@ -92,13 +92,13 @@ impl Clients {
         self.names = names;
     }
 
-    pub(crate) fn set_survey(&mut self, survey: Arc<Mutex<Survey>>) {
-        self.survey = Some(survey);
+    pub(crate) fn set_calibration(&mut self, calibration: Arc<Mutex<Calibration>>) {
+        self.calibration = Some(calibration);
     }
 
-    fn survey(&self, record: impl FnOnce(&mut Survey)) {
-        if let Some(survey) = &self.survey {
-            record(&mut survey.lock().unwrap_or_else(PoisonError::into_inner));
+    fn calibration(&self, record: impl FnOnce(&mut Calibration)) {
+        if let Some(calibration) = &self.calibration {
+            record(&mut calibration.lock().unwrap_or_else(PoisonError::into_inner));
         }
     }
 
@@ -353,10 +353,10 @@ impl Clients {
         Some(self.armed.remove(position))
     }
 
-    /// Whether a fault or the survey needs to know when one of the client's tasks wakes.
+    /// Whether a fault or the calibration needs to know when one of the client's tasks wakes.
     pub(crate) fn watches_awaits(&self, now: Duration, client: usize) -> bool {
         self.all[client].is_stalled(now)
-            || self.survey.is_some()
+            || self.calibration.is_some()
             || self.armed.iter().any(|(_, fault)| fault.on == Some(ClientWindow::Await))
     }
 }

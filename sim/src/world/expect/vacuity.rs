@@ -13,13 +13,13 @@ impl World {
         let steps = self.scenario.steps.len();
         let mut awaited = match self.expectations[number].expect.start {
             Start::Fixed => return None,
-            Start::AfterStrike(_) => steps - 1..steps,
+            Start::AfterEffect(_) => steps - 1..steps,
             Start::AfterEnd(_) => 0..steps,
         };
         let is_armed =
-            |it: &usize| self.scenario.steps[*it].is_armed() && self.struck_at(*it).is_none();
+            |it: &usize| self.scenario.steps[*it].is_armed() && self.took_effect_at(*it).is_none();
         let step = name(&self.scenario.steps[awaited.find(is_armed)?]);
-        Some(format!("{step} had not struck yet; let a request follow it that brings its moment"))
+        Some(format!("{step} had not taken effect yet; let a request follow it that sets it off"))
     }
 
     /// Says so if an expectation that is met now could not have failed.
@@ -58,7 +58,7 @@ impl World {
         } else if matches!(holders, LockHolders::AtMost(most @ 1..) if contenders <= most) {
             let some = clients(*contenders);
             Some(format!(
-                "no more than {some} held or awaited {lock} at once; add a rival, or lengthen the `hold`"
+                "no more than {some} held or awaited {lock} at once; add a contender, or lengthen the `hold`"
             ))
         } else {
             None

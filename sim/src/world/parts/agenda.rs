@@ -29,7 +29,7 @@ pub(crate) enum Due {
     FirstPrimary(Duration),
     Step(usize),
     /// The world looks whether a step or check that follows another is due.
-    Story,
+    Scheduler,
     Expect(usize),
     /// The period of this expectation is over.
     ExpectEnds(usize),

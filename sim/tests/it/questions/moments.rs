@@ -45,7 +45,11 @@ fn faults_overlap_only_if_the_file_says_so() {
     assert_contains(&fuzz(&with("+0s"), 2, 1), &["together with the kill in line 3\n", "20 of 20"]);
     assert_contains(
         &fuzz(&with("+0s..40s"), 8, 1),
-        &["0s..40s after the kill in line 3 struck\n", "by `at` of kill in line 4:", "a margin"],
+        &[
+            "0s..40s after the kill in line 3 took effect\n",
+            "by `at` of kill in line 4:",
+            "a margin",
+        ],
     );
 }
 
@@ -175,7 +179,7 @@ fn summary_gives_each_kind_of_moment() {
         "a cluster of 3;",
         "1 of 1, at 2s..3s\n",
         "1 of 1, 416ms..1.666s after the recipe in line 4\n",
-        "1 of 1, 0s..2s after the crash in line 5 struck\n",
+        "1 of 1, 0s..2s after the crash in line 5 took effect\n",
         "together with the kill in line 6\n",
         "0s..8s after the earlier steps are over",
         "end at 29.416s..40.666s\n",
@@ -239,7 +243,7 @@ fn seeds_keep_to_the_printed_moments_and_replay_from_their_files() {
             let range = range.split(' ').next().unwrap();
             let (least, most) = range.split_once("..").unwrap_or((range, range));
             let (kind, time) = saved_time(&saved, number);
-            let is_gap = moment.ends_with("struck") || moment.starts_with("together");
+            let is_gap = moment.ends_with("took effect") || moment.starts_with("together");
             let allowed = span(least).unwrap()..=span(most).unwrap();
             assert!(
                 allowed.contains(&time) && is_gap == (kind == "gap"),

@@ -22,7 +22,7 @@ fn lease_survives_a_power_loss_and_still_expires() {
 }
 
 #[test]
-fn within_counts_from_the_strike() {
+fn within_counts_from_the_effect() {
     let text = short(&format!(
         "step = [{GRANT}, {{ crash = {{ member = 'leader', when = 'after-commit', for = '10s' }} }}]\n\
          expect = [{{ within = '200ms', primary = 'any' }}]"

@@ -68,7 +68,7 @@ fn deferred_commit_says_so_and_no_ops_are_hidden() {
 }
 
 #[test]
-fn crash_strikes_during_the_commit() {
+fn crash_hits_during_the_commit() {
     let report = clean(
         &short(
             "step = [{ crash = { member = 'leader', when = 'during-commit', for = '1s' } },\n\

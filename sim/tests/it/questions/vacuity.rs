@@ -1,4 +1,4 @@
-//! A file that does not ask its question is vacuous, and its most similar one that does is not.
+//! A file that does not exercise its expectation is vacuous, and its most similar one that does is not.
 
 use lessor_sim::record::report::Verdict;
 

@@ -15,7 +15,7 @@ use crate::scenario::{Herd, LOOKUP_TIME, Script, Start};
 /// How often the world looks whether what it waits for has happened.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-pub(super) struct Story {
+pub(super) struct StepScheduler {
     /// The first step that is not planned.
     next: usize,
     /// The planned steps whose end is not known.
@@ -31,7 +31,7 @@ pub(super) struct Story {
     serving: Option<(MemberId, Duration)>,
     /// How long a step may hold up the next. It is the time that the scenario allows for settling after its steps.
     timeout: Duration,
-    /// How long an armed fault may hold up a default wait, if less. It may need the next step to strike.
+    /// How long an armed fault may hold up a default wait, if less. It may need the next step to take effect.
     grace: Option<Duration>,
     poll: Option<Slot>,
 }
@@ -39,12 +39,12 @@ pub(super) struct Story {
 /// A moment, or else when to look for it again.
 type Awaited = Result<Duration, Duration>;
 
-impl Story {
+impl StepScheduler {
     /// Returns `None` if all times of the scenario are fixed.
     pub(super) fn new(scenario: &Script, origin: Duration) -> Option<Self> {
         let is_relative = |number: &usize| scenario.expects[*number].start != Start::Fixed;
         let checks = Vec::from_iter((0..scenario.expects.len()).filter(is_relative));
-        if checks.is_empty() && !scenario.derives_moments() {
+        if checks.is_empty() && !scenario.derives_start_times() {
             return None;
         }
         let expected_end = scenario.steps_end().max(origin);
@@ -68,27 +68,27 @@ impl Story {
 
 impl World {
     /// Plans the steps and checks whose times have become known.
-    pub(super) fn follow_story(&mut self) {
-        let Some(mut story) = self.story.take() else { return };
-        story.poll.take().into_iter().for_each(|slot| self.agenda.cancel(slot));
-        let poll = match self.plan_steps(&mut story) {
-            Ok(true) => self.plan_checks(&mut story),
+    pub(super) fn run_scheduler(&mut self) {
+        let Some(mut scheduler) = self.scheduler.take() else { return };
+        scheduler.poll.take().into_iter().for_each(|slot| self.agenda.cancel(slot));
+        let poll = match self.plan_steps(&mut scheduler) {
+            Ok(true) => self.plan_checks(&mut scheduler),
             // A step that begins calls this function.
             Ok(false) => None,
             Err(poll) => Some(poll),
         };
         if let Some(poll) = poll {
-            self.postpone_end(&mut story, poll);
+            self.postpone_end(&mut scheduler, poll);
             self.run_until(poll);
-            story.poll = Some(self.agenda.plan(poll, Due::Story));
+            scheduler.poll = Some(self.agenda.plan(poll, Due::Scheduler));
         }
-        self.story = Some(story);
+        self.scheduler = Some(scheduler);
     }
 
     /// Returns whether all steps have begun, or when to look again.
-    fn plan_steps(&mut self, story: &mut Story) -> Result<bool, Duration> {
+    fn plan_steps(&mut self, scheduler: &mut StepScheduler) -> Result<bool, Duration> {
         loop {
-            let number = story.next;
+            let number = scheduler.next;
             let previous = number.checked_sub(1);
             let start = self.scenario.steps.get(number).map(|step| step.start);
             if start != Some(Start::Fixed) && previous.is_some_and(|it| self.began(it).is_none()) {
@@ -97,39 +97,41 @@ impl World {
             let at = match (start, previous) {
                 (None, _) => return Ok(true),
                 (Some(Start::Fixed), _) => None,
-                (Some(Start::AfterStrike(gap)), None) => Some(story.over + gap),
-                (Some(Start::AfterStrike(Duration::ZERO)), Some(_)) => Some(self.now()),
-                (Some(Start::AfterStrike(gap)), Some(it)) => {
-                    Some(self.await_strike(story, it)? + gap)
+                (Some(Start::AfterEffect(gap)), None) => Some(scheduler.over + gap),
+                (Some(Start::AfterEffect(Duration::ZERO)), Some(_)) => Some(self.now()),
+                (Some(Start::AfterEffect(gap)), Some(it)) => {
+                    Some(self.await_effect(scheduler, it)? + gap)
                 }
-                (Some(Start::AfterEnd(gap)), _) => Some(self.await_turn(story, number)? + gap),
+                (Some(Start::AfterEnd(gap)), _) => Some(self.await_turn(scheduler, number)? + gap),
             };
             if let Some(at) = at.map(|at| at.max(self.now())) {
-                self.postpone_end(story, at);
+                self.postpone_end(scheduler, at);
                 self.scenario.steps[number].at = at;
                 self.agenda.plan(at, Due::Step(number));
             }
-            story.open.push(number);
-            story.next += 1;
+            scheduler.open.push(number);
+            scheduler.next += 1;
         }
     }
 
     /// Returns when to look again, unless all checks are planned and the end is known.
-    fn plan_checks(&mut self, story: &mut Story) -> Option<Duration> {
+    fn plan_checks(&mut self, scheduler: &mut StepScheduler) -> Option<Duration> {
         let mut polls = Vec::new();
-        if !story.is_over {
-            match self.await_end(story, None) {
+        if !scheduler.is_over {
+            match self.await_end(scheduler, None) {
                 Ok(end) => {
-                    self.postpone_end(story, end);
-                    story.is_over = true;
+                    self.postpone_end(scheduler, end);
+                    scheduler.is_over = true;
                 }
                 Err(poll) => polls.push(poll),
             }
         }
-        for number in std::mem::take(&mut story.checks) {
+        for number in std::mem::take(&mut scheduler.checks) {
             let moment = match self.expectations[number].expect.start {
-                Start::AfterEnd(gap) => self.await_service(story, number, gap),
-                Start::AfterStrike(_) | Start::Fixed => self.await_strike(story, story.next - 1),
+                Start::AfterEnd(gap) => self.await_service(scheduler, number, gap),
+                Start::AfterEffect(_) | Start::Fixed => {
+                    self.await_effect(scheduler, scheduler.next - 1)
+                }
             };
             match moment {
                 Ok(moment) => {
@@ -141,7 +143,7 @@ impl World {
                 }
                 Err(poll) => {
                     polls.push(poll);
-                    story.checks.push(number);
+                    scheduler.checks.push(number);
                 }
             }
         }
@@ -152,8 +154,8 @@ impl World {
         Some(self.faults.outcomes.get(step)?.began)
     }
 
-    /// When a fault has struck, or the attempt was sent that served a request.
-    pub(super) fn struck_at(&self, step: usize) -> Option<Duration> {
+    /// When a fault has taken effect, or the attempt was sent that served a request.
+    pub(super) fn took_effect_at(&self, step: usize) -> Option<Duration> {
         let outcome = self.faults.outcomes.get(step)?;
         let step = &self.scenario.steps[step];
         let waits = step.is_armed() || step.action.is_request();
@@ -163,45 +165,45 @@ impl World {
     pub(super) fn over_at(&self, number: usize) -> Option<Duration> {
         let step = &self.scenario.steps[number];
         let ends_by_itself = step.downtime.is_none() && !step.action.is_request();
-        let struck = self.struck_at(number).filter(|_| ends_by_itself);
+        let struck = self.took_effect_at(number).filter(|_| ends_by_itself);
         self.steps.end(number).or(struck.map(|struck| struck + step.time_to_end()))
     }
 
-    /// The moment at which the story goes on without a step, once that has come.
-    fn await_timeout(&self, story: &Story, step: usize) -> Awaited {
+    /// The moment at which the scheduler goes on without a step, once that has come.
+    fn await_timeout(&self, scheduler: &StepScheduler, step: usize) -> Awaited {
         let deadline = self.began(step).map(|began| {
             if self.scenario.steps[step].action.is_request() && !self.steps.is_retried(step) {
                 began + self.scenario.config.slowest().request_timeout + self.client_timeout()
             } else {
-                began.max(story.over) + story.timeout
+                began.max(scheduler.over) + scheduler.timeout
             }
         });
         deadline.filter(|deadline| *deadline <= self.now()).ok_or(self.now() + POLL_INTERVAL)
     }
 
-    fn await_strike(&self, story: &mut Story, step: usize) -> Awaited {
-        self.close_steps(story);
-        self.struck_at(step).map_or_else(|| self.await_timeout(story, step), Ok)
+    fn await_effect(&self, scheduler: &mut StepScheduler, step: usize) -> Awaited {
+        self.close_steps(scheduler);
+        self.took_effect_at(step).map_or_else(|| self.await_timeout(scheduler, step), Ok)
     }
 
-    fn close_steps(&self, story: &mut Story) {
-        let Story { open, over, .. } = story;
+    fn close_steps(&self, scheduler: &mut StepScheduler) {
+        let StepScheduler { open, over, .. } = scheduler;
         open.retain(|step| self.over_at(*step).inspect(|end| *over = *end.max(over)).is_none());
     }
 
     /// When all planned steps are over. A fault that is still armed after the `grace` counts as over.
-    fn await_end(&mut self, story: &mut Story, grace: Option<Duration>) -> Awaited {
-        self.close_steps(story);
-        let mut end = story.over;
-        for &number in &story.open {
+    fn await_end(&mut self, scheduler: &mut StepScheduler, grace: Option<Duration>) -> Awaited {
+        self.close_steps(scheduler);
+        let mut end = scheduler.over;
+        for &number in &scheduler.open {
             let step = &self.scenario.steps[number];
             let is_idle =
-                step.is_armed() && !step.awaits_expiry() && self.struck_at(number).is_none();
+                step.is_armed() && !step.awaits_expiry() && self.took_effect_at(number).is_none();
             let passed = self.began(number).zip(grace.filter(|_| is_idle)).map(|(at, it)| at + it);
             if let Some(passed) = passed.filter(|passed| *passed <= self.now()) {
                 end = end.max(passed);
             } else {
-                end = end.max(self.await_timeout(story, number)?);
+                end = end.max(self.await_timeout(scheduler, number)?);
                 self.steps.set_end(number, end);
             }
         }
@@ -209,9 +211,9 @@ impl World {
     }
 
     /// When the earlier steps are over and, if this one is aimed at the leader, there is a primary.
-    fn await_turn(&mut self, story: &mut Story, step: usize) -> Awaited {
-        let grace = story.grace.filter(|_| !self.clients.are_of_user());
-        let end = self.await_end(story, grace)?;
+    fn await_turn(&mut self, scheduler: &mut StepScheduler, step: usize) -> Awaited {
+        let grace = scheduler.grace.filter(|_| !self.clients.are_of_user());
+        let end = self.await_end(scheduler, grace)?;
         let is_leader = |it: &Selector| {
             matches!(it, Selector::Role(RoleFilter::Leader | RoleFilter::Primary, _))
         };
@@ -220,7 +222,7 @@ impl World {
             Ok(end)
         } else if self.now() < end {
             Err(end)
-        } else if self.running_primary().is_some() || self.now() >= end + story.timeout {
+        } else if self.running_primary().is_some() || self.now() >= end + scheduler.timeout {
             Ok(self.now())
         } else {
             Err(self.now() + POLL_INTERVAL)
@@ -228,23 +230,28 @@ impl World {
     }
 
     /// Since when one primary has served after the steps, once that is `length` ago.
-    fn await_service(&mut self, story: &mut Story, check: usize, length: Duration) -> Awaited {
-        let end = self.await_end(story, story.grace)?;
+    fn await_service(
+        &mut self,
+        scheduler: &mut StepScheduler,
+        check: usize,
+        length: Duration,
+    ) -> Awaited {
+        let end = self.await_end(scheduler, scheduler.grace)?;
         if self.now() < end || !self.shows_roles() {
             return if self.shows_roles() { Err(end) } else { Ok(end) };
         }
         let primary = self.running_primary().filter(|primary| self.can_lead(*primary));
-        story.serving =
-            story.serving.filter(|(member, since)| Some(*member) == primary && *since >= end);
-        story.serving = story.serving.or(primary.map(|primary| (primary, self.now())));
+        scheduler.serving =
+            scheduler.serving.filter(|(member, since)| Some(*member) == primary && *since >= end);
+        scheduler.serving = scheduler.serving.or(primary.map(|primary| (primary, self.now())));
         let applied = |member| self.observers.oracle().stored(member).map(|state| state.applied);
-        let has_served = story.serving.is_some_and(|(primary, since)| {
+        let has_served = scheduler.serving.is_some_and(|(primary, since)| {
             // The store of a member that has just restarted may lack what the cluster has.
             let lags = |it| self.are_connected(primary, it) && applied(it) < applied(primary);
             let reads_member = self.expectations[check].expect.member.is_some();
             self.now() >= since + length && !(reads_member && self.members().any(lags))
         });
-        if has_served || self.now() >= end + story.timeout + length {
+        if has_served || self.now() >= end + scheduler.timeout + length {
             Ok(self.now() - length)
         } else {
             Err(self.now() + POLL_INTERVAL)
@@ -252,10 +259,10 @@ impl World {
     }
 
     /// Moves the fixed times after the steps, now that those last at least until `end`.
-    fn postpone_end(&mut self, story: &mut Story, end: Duration) {
-        if !story.is_over && end > story.expected_end {
-            self.postpone_from(story.expected_end, end - story.expected_end);
-            story.expected_end = end;
+    fn postpone_end(&mut self, scheduler: &mut StepScheduler, end: Duration) {
+        if !scheduler.is_over && end > scheduler.expected_end {
+            self.postpone_from(scheduler.expected_end, end - scheduler.expected_end);
+            scheduler.expected_end = end;
         }
     }
 
@@ -292,7 +299,7 @@ impl World {
 
     /// The times that the run has given the scenario, if any was not fixed.
     pub(super) fn times(&self) -> Option<Times> {
-        self.story.as_ref().map(|_| Times {
+        self.scheduler.as_ref().map(|_| Times {
             steps: self.scenario.steps.iter().map(|step| step.at).collect(),
             expects: self
                 .expectations

@@ -56,7 +56,7 @@ impl Script {
             }
             began = match step.start {
                 Start::Fixed => step.at,
-                Start::AfterStrike(gap) => began.saturating_add(gap),
+                Start::AfterEffect(gap) => began.saturating_add(gap),
                 Start::AfterEnd(gap) => over.saturating_add(gap),
             };
             // The cap keeps the sums from overflowing. The caller refuses such a time.
@@ -69,7 +69,7 @@ impl Script {
         // Sorting may have put a step with a fixed time between a step and the one that it counts from.
         let mut previous = running;
         for step in &mut self.steps {
-            if let Start::AfterStrike(gap) = &mut step.start {
+            if let Start::AfterEffect(gap) = &mut step.start {
                 *gap = step.at.saturating_sub(previous);
             }
             previous = step.at;
@@ -107,7 +107,7 @@ impl Script {
     }
 
     /// Whether the time of any step counts from another.
-    pub(crate) fn derives_moments(&self) -> bool {
+    pub(crate) fn derives_start_times(&self) -> bool {
         self.steps.iter().any(|step| step.start != Start::Fixed)
     }
 
@@ -189,8 +189,8 @@ fn share(times: impl Iterator<Item = Duration>, parts: usize) -> Duration {
 fn describe_wait([step, highest]: [&ScriptStep; 2], previous: &ScriptStep, name: &str) -> String {
     let time = gaps(step.start, highest.start).unwrap_or_default();
     match (highest.start, previous.start) {
-        (Start::AfterStrike(Duration::ZERO), _) => format!("together with {name}"),
-        (Start::AfterStrike(_), _) => format!("{time} after {name} struck"),
+        (Start::AfterEffect(Duration::ZERO), _) => format!("together with {name}"),
+        (Start::AfterEffect(_), _) => format!("{time} after {name} took effect"),
         (_, Start::AfterEnd(_)) if previous.time_to_end().is_zero() => {
             format!("{time} after {name}")
         }
@@ -202,7 +202,7 @@ fn describe_wait([step, highest]: [&ScriptStep; 2], previous: &ScriptStep, name:
 fn gaps(lowest: Start, highest: Start) -> Option<String> {
     let [one, other] = [lowest, highest].map(|start| match start {
         Start::Fixed => None,
-        Start::AfterStrike(gap) | Start::AfterEnd(gap) => Some(gap),
+        Start::AfterEffect(gap) | Start::AfterEnd(gap) => Some(gap),
     });
     Some(between(one.min(other)?, one.max(other)?))
 }
@@ -228,7 +228,7 @@ impl ScriptStep {
         Range::unnamed(least, most)
     }
 
-    /// How long after it has struck the step is over. One that never ends holds up no other.
+    /// How long after it has taken effect the step is over. One that never ends holds up no other.
     pub(crate) fn time_to_end(&self) -> Duration {
         let length = if let Some(Fault::Trigger(spec)) = self.action.fault() {
             let faults = spec.faults.iter().filter_map(Fault::span);
@@ -239,7 +239,7 @@ impl ScriptStep {
         length.filter(|length| *length < LONGEST).unwrap_or_default()
     }
 
-    /// Whether the step is only armed when it begins, and strikes at a later moment.
+    /// Whether the step is only armed when it begins, and takes effect later.
     pub(crate) fn is_armed(&self) -> bool {
         match self.action.fault() {
             Some(Fault::Crash(Crash { when, .. })) => *when != CrashWhen::Now,
@@ -249,7 +249,7 @@ impl ScriptStep {
         }
     }
 
-    /// Whether the step strikes when a lease expires.
+    /// Whether the step takes effect when a lease expires.
     pub(crate) fn awaits_expiry(&self) -> bool {
         match self.action.fault() {
             Some(Fault::Trigger(spec)) => matches!(spec.on, Window::Expiry | Window::Deletion),

@@ -9,10 +9,10 @@ use crate::generate::clients::client_step;
 use crate::scenario::client_fault::{ClientAction, ClientFault, ClientWindow};
 use crate::scenario::{ScriptStep, Span};
 
-/// The windows that an application has reached. The survey's run has no faults at first. Then all clients are
+/// The windows that an application has reached. The calibration run has no faults at first. Then all clients are
 /// disconnected until the faults end, which shows how they recover.
 #[derive(Clone, Serialize, Deserialize)]
-pub(crate) struct Survey {
+pub(crate) struct Calibration {
     calm_until: Duration,
     /// The sites, in the order in which they were first reached.
     sites: Vec<Site>,
@@ -35,8 +35,8 @@ pub(super) struct Site {
     pub(super) recurs: bool,
 }
 
-impl Survey {
-    /// Creates an empty survey for runs whose faults end at this time.
+impl Calibration {
+    /// Creates an empty calibration for runs whose faults end at this time.
     pub(crate) fn new(faults_end: Duration) -> Self {
         Self {
             calm_until: faults_end / 2,
@@ -47,7 +47,7 @@ impl Survey {
         }
     }
 
-    /// Returns the faults of the survey's run, which disconnect each client.
+    /// Returns the faults of the calibration run, which disconnect each client.
     pub(super) fn steps(&self, clients: &[String]) -> Vec<ScriptStep> {
         let disconnect = |client: &String| {
             let lasts = Span(self.calm_until);
