@@ -69,7 +69,7 @@ class View {
     for (const [name, height] of [['lanes', this.shown], ['overview', 56], ['ruler', 24]]) {
       const canvas = this.canvases[name];
       canvas.width = Math.round(width * scale); canvas.height = Math.round(height * scale);
-      canvas.style.height = `${height}px`;
+      canvas.style.width = `${width}px`; canvas.style.height = `${height}px`;
     }
     const style = getComputedStyle(document.documentElement);
     this.c = {};
@@ -396,7 +396,8 @@ class View {
       g.font = `bold 11px ${FONT}`;
       const out = x > this.width + 1 ? `${words} at ${seconds(v.t)} →` : x < GUTTER - 1 ? `← ${words} at ${seconds(v.t)}` : words;
       const width = g.measureText(out).width + 10, left = Math.max(GUTTER, Math.min(x, this.width - width));
-      g.fillStyle = this.c.bad; g.fillRect(left, 0, width, 16); this.text(out, left + 5, 8, this.c.bg, `bold 11px ${FONT}`);
+      const { y } = this.lanes.find((lane) => lane.kind !== 'story');
+      g.fillStyle = this.c.bad; g.fillRect(left, y, width, 16); this.text(out, left + 5, y + 8, this.c.bg, `bold 11px ${FONT}`);
     });
   }
 

@@ -139,7 +139,8 @@ class Page {
 
   resize() {
     this.view.layout();
-    this.view.resize($('scroll').clientWidth, $('scroll').clientHeight);
+    // The first pass may bring a scroll bar, which narrows the lanes.
+    for (let pass = 0; pass < 2; pass++) this.view.resize($('scroll').clientWidth, $('scroll').clientHeight);
     this.stops();
     this.draw(); this.drawList();
   }

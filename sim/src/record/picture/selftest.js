@@ -38,6 +38,7 @@ function selftest(page, opened) {
   history.replaceState(null, '', hash); dispatchEvent(new Event('hashchange'));
   check(page.query === '' && !view.showMessages, 'and the first one all as it was');
   page.show(0, model.end); view.paint(); check(drawn(view), 'something is drawn');
+  check(Object.values(view.canvases).every((of) => of.clientWidth === view.width), 'the ruler and the lanes have one scale');
   check(view.lanes.every((lane) => lane.height > 0), 'every lane has a height');
   check(document.querySelectorAll('#stops button').length === view.lanes.length, 'Tab stops at every lane');
   const lane = view.lanes.find((of) => of.kind === 'member' && of.events.length), e = lane.events[0];
