@@ -218,7 +218,7 @@ fn take(case: &Case<Step>, harness: &mut Harness, step: Step) {
         }
         Step::RecoverAnnounced => {
             say(&"recovers from an announced snapshot, and waits");
-            harness.recover_announced(case.pick(&[0, 0, 1, 7 * SECOND]));
+            harness.recover_announced(case.pick(&[0, 0, 1, 7 * SECOND]), case.one_in(4));
         }
         Step::RecoverBroken => {
             say(&"gets a corrupt snapshot");
@@ -273,7 +273,8 @@ fn ttl<A>(case: &Case<A>) -> Ttl {
         0 => Ttl::MIN,
         1 => Ttl::MAX,
         2 => Ttl::from_millis(Ttl::MAX.as_millis() + 1),
-        3..13 => Ttl::from_millis(1 + case.below(3_000)),
+        3 => Ttl::from_secs(case.pick(&[100, 300, 301])),
+        4..13 => Ttl::from_millis(1 + case.below(3_000)),
         _ => Ttl::from_secs(1 + case.below(10)),
     }
 }

@@ -232,16 +232,23 @@ impl Harness {
         self.check(&expected, Ok(()), effects, None, &Input::Demote);
     }
 
-    /// Recovers from an announced snapshot, and is promoted after the wait.
-    pub(super) fn recover_announced(&mut self, lateness: u64) {
+    /// Recovers from an announced snapshot, and is promoted after the wait. A time without leadership does not count.
+    pub(super) fn recover_announced(&mut self, lateness: u64, is_demoted: bool) {
         self.recover();
         let mut snapshot = self.model.snapshot();
         snapshot.announce_recovery();
-        let end = self.model.now + self.model.recovery_wait();
         let core = &mut self.adapter.core;
         let mut now = Instant::from_nanos(self.model.now);
         core.recover(now, &snapshot).expect("the core refuses an announced snapshot");
         core.promote(now, Duration::ZERO);
+        if is_demoted {
+            core.demote(now);
+            now = now + Duration::from_secs(1_000);
+            core.handle_timeout(now);
+            while core.poll_effect().is_some() {}
+            core.promote(now, Duration::ZERO);
+        }
+        let end = now.as_nanos() + self.model.recovery_wait();
         while now.as_nanos() < end {
             assert!(!core.is_primary(), "the core serves at {now}; expected a longer wait");
             let due = core.poll_timeout().expect("the core waits without a timer").as_nanos();

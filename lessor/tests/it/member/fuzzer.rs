@@ -155,7 +155,7 @@ impl Group {
         let peer = Peer { batches: case.one_in(3), ..Peer::default() };
         let mut group = Self { config, harness, peers: vec![peer; members] };
         if case.one_in(4) {
-            case.say(|| "they start with the retired leases 1 and 2".to_owned());
+            case.say(|| "they start with retired leases".to_owned());
             let ttl = Ttl::from_millis(case.pick(&[300, 3_000]));
             group.harness.log.base = crate::recovered::lessor(ttl).snapshot();
             (0..members).for_each(|at| group.perform(case, at, Action::Restart { kept: false }));

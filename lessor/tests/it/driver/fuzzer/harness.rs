@@ -71,7 +71,7 @@ impl<'a> Harness<'a> {
             steps::start_fault(&mut world, Fault::FailingDeleter);
         }
         if case.one_in(4) {
-            world.say("the store starts with the retired leases 1 and 2");
+            world.say("the store starts with retired leases");
             let recovered = crate::recovered::lessor(Ttl::from_secs(9));
             world.store.first = Some(store::filling(&recovered));
             world.history = History::starting_with(recovered);

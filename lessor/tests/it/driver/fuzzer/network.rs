@@ -66,8 +66,8 @@ pub(super) fn serve(world: &mut World, request: &Request) -> Answer {
     if world.log.leader != Some(OTHER) {
         return Err(RequestError::NotPrimary { leader: None });
     }
-    if let Request::Grant { id: Some(id), .. } = request
-        && world.history.latest().retired.contains(id)
+    if matches!(request, Request::Grant { .. } | Request::GrantOnce { .. })
+        && request.lease().is_some_and(|id| world.history.latest().retired.contains(&id))
     {
         return Err(Error::LeaseExists.into());
     }

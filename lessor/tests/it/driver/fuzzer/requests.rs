@@ -106,6 +106,9 @@ pub(super) fn answer(request: &Request, state: &State) -> Option<Answer> {
         Request::Grant { ttl, .. } => {
             result?.map(|()| Response::Granted { id: picked, ttl: *ttl, index })
         }
+        Request::GrantOnce { request, .. } if state.retired.contains(&request.lease()) => {
+            Err(Error::LeaseExists)
+        }
         Request::GrantOnce { .. } => {
             Ok(Response::Granted { id: found?.id, ttl: found?.ttl, index })
         }
