@@ -11,10 +11,14 @@ pub(crate) fn assert_rejects_corrupt<A>(case: &Case<A>, original: &Member, log: 
     let record = LeaseRecord { id, ttl: Ttl::MIN, remaining: None };
     let too_long = LeaseRecord { ttl: Ttl::from_millis(Ttl::MAX.as_millis() + 1), ..record };
     let overdrawn = LeaseRecord { remaining: Some(Ttl::MAX), ..record };
-    let (leases, items, expected) = match case.below(4) {
+    let (leases, items, expected) = match case.below(5) {
         0 => (vec![record; 2], 0, SnapshotError::LeaseTwice(id)),
         1 => (vec![case.pick(&[too_long, overdrawn])], 0, SnapshotError::TtlOutOfRange(id)),
         2 => (Vec::new(), 1, SnapshotError::UnknownHolder(id)),
+        3 => {
+            state.snapshot.announce_recovery();
+            (Vec::new(), 0, SnapshotError::Announced)
+        }
         _ => (vec![record], 2, SnapshotError::ItemTwice(id)),
     };
     state.snapshot.leases.extend(leases);
