@@ -476,12 +476,38 @@ impl World {
             assert!(matches!(call.result, Some(Ok(_))), "{call:?} fails without a fault");
             self.run(case, leader, 1);
         }
+        if case.one_in(4) {
+            self.use_retired_lease(case, leader);
+        }
         self.renew_too_late(case, leader);
         self.run(case, leader, 8);
         assert_eq!(self.history.leases(), &[].into(), "abandoned leases remain");
         let sent = self.sent.len();
         self.run(case, leader, 4);
         assert_eq!(self.sent.len(), sent, "an idle primary uses the log");
+    }
+
+    /// A grant does not replace a retired lease, and a timely renew does not keep it.
+    fn use_retired_lease(&mut self, case: &Case, leader: usize) {
+        let id = LeaseId::new(12).unwrap();
+        self.call(case, leader, Ask::Grant(Some(id), self.unique_ttl(4_000)));
+        self.settle(case, leader);
+        self.restore(case, self.log.len(), Recovery::Converted);
+        self.hint(leader, true);
+        self.tick(case, millis(self.members[leader].leases.recovery_wait()));
+        self.run(case, leader, 4);
+        self.call(case, leader, Ask::Grant(Some(id), self.unique_ttl(500)));
+        self.settle(case, leader);
+        let lease = self.members[leader].leases.lessor().lookup(id);
+        let expiry = lease.and_then(|it| it.expiry).expect("a retired lease has no deadline");
+        self.tick(case, millis(Some(expiry - self.now)) - 2);
+        self.settle(case, leader);
+        // With a batch in flight, the renew still waits when the lease expires.
+        self.call(case, leader, Ask::Revoke(LeaseId::new(11).unwrap()));
+        self.call(case, leader, Ask::Renew(id));
+        self.tick(case, 2);
+        self.settle(case, leader);
+        assert!(!self.history.leases().contains_key(&id), "a renew keeps a retired lease");
     }
 
     /// A client that starts to renew after its lease's expiry, and never stops, does not keep the lease.

@@ -255,8 +255,13 @@ impl TestStore {
 
 impl Backend for TestStore {
     fn load(&mut self) -> Result<Stored, BackendError> {
-        let stored = self.redb.load()?;
-        match self.shared.lock().engine.open_fault {
+        let mut stored = self.redb.load()?;
+        let mut world = self.shared.lock();
+        // The commits of a wait would replace the wrong digest.
+        if world.engine.open_fault == Some(OpenFault::Digest) && world.one_in(2) {
+            stored.snapshot.announce_recovery();
+        }
+        match world.engine.open_fault {
             Some(OpenFault::Load) => Err(corruption()),
             Some(OpenFault::Digest) => Ok(Stored { digest: Digest::from_u64(7), ..stored }),
             Some(OpenFault::Config | OpenFault::Log) | None => Ok(stored),
