@@ -496,8 +496,10 @@ impl World {
         self.hint(leader, true);
         self.tick(case, millis(self.members[leader].leases.recovery_wait()));
         self.run(case, leader, 4);
-        self.call(case, leader, Ask::Grant(Some(id), self.unique_ttl(500)));
+        let grant = self.call(case, leader, Ask::Grant(Some(id), self.unique_ttl(500)));
         self.settle(case, leader);
+        let grant = &self.history.calls[grant];
+        assert!(matches!(grant.result, Some(Err(_))), "{grant:?} replaces a retired lease");
         let lease = self.members[leader].leases.lessor().lookup(id);
         let expiry = lease.and_then(|it| it.expiry).expect("a retired lease has no deadline");
         self.tick(case, millis(Some(expiry - self.now)) - 2);
