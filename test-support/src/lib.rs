@@ -10,11 +10,11 @@ pub mod fuzz;
 #[cfg(target_os = "linux")]
 pub mod hang;
 pub mod imports;
-#[cfg(feature = "laws")]
-pub mod laws;
 pub mod machine;
 pub mod ports;
 pub mod printed;
+#[cfg(feature = "properties")]
+pub mod properties;
 pub mod seeds;
 #[cfg(feature = "timing")]
 pub mod timing;

@@ -98,7 +98,7 @@ pub enum Wait {
         absent: Vec<String>,
     },
     /// A cluster that was recovered from this member's, or the one from before its recovery, runs too.
-    Rival,
+    Conflict,
 }
 
 impl fmt::Display for Wait {
@@ -113,7 +113,7 @@ impl fmt::Display for Wait {
                 "waiting for the founders {}, because the first election needs all; start them",
                 absent.join(" ")
             ),
-            Self::Rival => f.write_str(
+            Self::Conflict => f.write_str(
                 "waiting, because a recovered cluster and its old one both run; see docs/operate/recovery.md#choose-between-two-clusters",
             ),
         }

@@ -53,9 +53,9 @@ impl Store {
         self.id == other.id && self.number == other.number
     }
 
-    /// If `rival` claims to be a later start of this store, returns this start with a higher count than the rival's.
-    pub(crate) fn overtaking(&self, rival: &Self) -> Option<Self> {
-        rival.is_later_start(self).then(|| Self { opened: rival.opened.saturating_add(1), ..*self })
+    /// If `other` claims to be a later start of this store, returns this start with a higher count than the other one's.
+    pub(crate) fn overtaking(&self, other: &Self) -> Option<Self> {
+        other.is_later_start(self).then(|| Self { opened: other.opened.saturating_add(1), ..*self })
     }
 
     fn is_later_start(&self, known: &Self) -> bool {

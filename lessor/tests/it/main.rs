@@ -4,8 +4,8 @@ mod core;
 mod docs;
 mod driver;
 mod epoch;
-mod laws;
 mod member;
+mod properties;
 mod recovered;
 mod store;
 

@@ -106,7 +106,13 @@ pub(crate) fn create_at_once(engines: u8, power_fails: bool, seed: u64) -> Creat
         }
     }
     if directory.store().is_some() {
-        race_with_rival(&directory, &mut leases, &mut random, &mut granted, &mut creation.errors);
+        race_with_contender(
+            &directory,
+            &mut leases,
+            &mut random,
+            &mut granted,
+            &mut creation.errors,
+        );
         let mut replace = |how| replace_open_file(&directory, &mut leases, how, &mut granted);
         creation.errors.extend(replace(REPLACEMENTS[(random.next_u64() % 4) as usize]));
         // A small cache makes redb read and write pages before it touches the header.
@@ -158,7 +164,7 @@ fn not_opened(error: &BackendError) -> String {
 
 /// Opens the store while, between two steps, another process renames a copy over it or briefly runs
 /// an engine on it.
-fn race_with_rival(
+fn race_with_contender(
     directory: &Directory,
     leases: &mut impl Iterator<Item = LeaseId>,
     random: &mut ChaCha8Rng,
@@ -167,29 +173,31 @@ fn race_with_rival(
 ) {
     let mut next = || leases.next().expect("there are more ids");
     let lease = next();
-    let rival_lease = next();
+    let contender_lease = next();
     let copies = random.next_u64().is_multiple_of(2);
-    let rival_ran = Arc::new(AtomicBool::new(false));
-    let rival_directory = directory.clone();
-    let rival_flag = rival_ran.clone();
+    let contender_ran = Arc::new(AtomicBool::new(false));
+    let contender_directory = directory.clone();
+    let contender_flag = contender_ran.clone();
     let disk = directory.disk();
     let after = 1 + u32::try_from(random.next_u64() % 3).expect("it is below 3");
-    disk.set_rival(after, move || {
+    disk.set_contender(after, move || {
         if copies {
-            rival_directory.rename_copy_over_store();
+            contender_directory.rename_copy_over_store();
         } else {
-            rival_flag
-                .store(finish(start(&rival_directory, rival_lease)).is_ok(), Ordering::Relaxed);
+            contender_flag.store(
+                finish(start(&contender_directory, contender_lease)).is_ok(),
+                Ordering::Relaxed,
+            );
         }
     });
     let started = finish(start(directory, lease));
-    disk.remove_rival();
+    disk.remove_contender();
     match started {
         Ok(_) => granted.push(lease),
         Err(error) => errors.push(not_opened(&error)),
     }
-    if rival_ran.load(Ordering::Relaxed) {
-        granted.push(rival_lease);
+    if contender_ran.load(Ordering::Relaxed) {
+        granted.push(contender_lease);
     }
 }
 

@@ -13,7 +13,7 @@ impl Script {
     /// All notes, except those on a raised TTL and on a move to another log. Call it before the draw.
     pub(crate) fn notes(&self) -> Vec<String> {
         let mut notes = Vec::from_iter(self.describe_spared_herds());
-        // A saved failure replays one run, and asks no question.
+        // A saved failure replays one run, and has no expectation.
         if !self.may_miss {
             notes.extend(self.describe_early_fault());
             notes.extend(self.describe_cut_hold());

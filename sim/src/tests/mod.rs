@@ -14,9 +14,9 @@ mod custom_fault;
 mod failures;
 mod guided;
 mod host_limits;
-mod laws;
 mod liveness;
 mod operations;
+mod properties;
 #[cfg(all(tokio_unstable, target_os = "linux"))]
 mod randomness;
 mod recipes;

@@ -23,7 +23,7 @@ pub(super) struct Admission {
     /// Until this tick, an accepted peer vouches that the group serves.
     vouched_until: Tick,
     pub(super) waits_until: Tick,
-    /// Until this tick, a rival serves beside this group.
+    /// Until this tick, a conflicting cluster serves beside this group.
     pub(super) split_until: Tick,
     /// At most one for each verdict.
     pub(super) disputes: Vec<Dispute>,
@@ -50,10 +50,10 @@ impl Peer {
         }
         // A restart and a copy of the store look alike, except that a copy's original still runs.
         if self.is_running(from.0)
-            && let Some(rival) = self.outbox.stores.later_start(from.0, &envelope.stores)
+            && let Some(other) = self.outbox.stores.later_start(from.0, &envelope.stores)
         {
             if self.may_notify(from) {
-                let notice = self.encode_gossip(from.0, Some(Notice::Rival(rival)));
+                let notice = self.encode_gossip(from.0, Some(Notice::OtherStart(other)));
                 self.outbox.push(Output::Send(from, notice));
             }
             return Ok(false);
@@ -142,17 +142,17 @@ impl Peer {
             self.admission.vouched_until = self.evidence_deadline();
             self.admission.waits_until = 0;
         }
-        if let Some(Notice::Rival(rival)) = card.notice {
-            self.overtake(rival);
+        if let Some(Notice::OtherStart(other)) = card.notice {
+            self.overtake(other);
         }
     }
 
     /// A later start of this member's store must come from a copy, because this process has the store locked. Raising
-    /// this start's count above the rival's makes the rival an old copy, which every peer refuses for good.
-    fn overtake(&mut self, rival: Store) {
+    /// this start's count above the other one's makes that one an old copy, which every peer refuses for good.
+    fn overtake(&mut self, other: Store) {
         if self.standing() >= Standing::Electing
             && self.admission.overtaking.is_none()
-            && let Some(store) = self.own_store().overtaking(&rival)
+            && let Some(store) = self.own_store().overtaking(&other)
         {
             self.contacts.warn(
                 self.now,

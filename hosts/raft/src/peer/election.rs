@@ -83,7 +83,7 @@ impl ElectionTimer {
         self.drop_fsync_allowance(term);
     }
 
-    /// A peer has voted for a rival in this term. The disks may be fast again, so the first retry does not wait for them.
+    /// A peer has voted for another candidate in this term. The disks may be fast again, so the first retry does not wait for them.
     pub(super) fn handle_rejection(&mut self, node: &mut Node, rejection: Message) {
         let elapsed = node.raft.election_elapsed;
         if node.raft.state == StateRole::Candidate {

@@ -47,7 +47,7 @@ impl Peer {
         }
     }
 
-    /// Starts the wait again, because a rival may have granted a lock just now.
+    /// Starts the wait again, because a conflicting cluster may have granted a lock just now.
     pub(super) fn restart_holder_wait(&mut self) {
         if !self.founding.holders.length.is_zero() {
             self.founding.holders.waited = Some(Duration::ZERO);
@@ -83,7 +83,7 @@ impl Peer {
         }
         let absent = self.absent_founders();
         if self.is_waiting() {
-            Some(Wait::Rival)
+            Some(Wait::Conflict)
         } else if !absent.is_empty() {
             Some(Wait::Founders { absent })
         } else {

@@ -21,7 +21,7 @@ pub struct Stats {
     pub voters: usize,
     /// The number of snapshots that the member is taking, sending or receiving.
     pub snapshots: usize,
-    /// Whether a rival group serves beside this member's.
+    /// Whether a conflicting cluster serves beside this member's.
     pub is_split: bool,
 }
 

@@ -16,7 +16,7 @@ pub(super) struct Encounter {
 }
 
 impl Encounter {
-    /// Whether two rivals both serve.
+    /// Whether two conflicting clusters both serve.
     pub(super) fn is_split(self) -> bool {
         self.is_contested
             && matches!(self.relation, Relation::Older | Relation::Newer)
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_starting_member_does_not_serve_beside_its_rival() {
+    fn a_starting_member_does_not_serve_beside_a_conflicting_cluster() {
         for (own, other) in
             pairs().filter(|(own, it)| own.standing < Electing && it.standing == Serving)
         {
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn one_of_two_serving_rivals_goes_on_unless_both_are_chosen() {
+    fn one_of_two_serving_clusters_goes_on_unless_both_are_chosen() {
         for (old, new) in pairs().filter(|(old, new)| [old.standing, new.standing] == [Serving; 2])
         {
             let verdicts = [verdict(old, Newer, new, true), verdict(new, Older, old, true)];
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn at_most_one_of_two_rivals_yields() {
+    fn at_most_one_of_two_clusters_yields() {
         for (old, new) in pairs() {
             let verdicts = [verdict(old, Newer, new, true), verdict(new, Older, old, true)];
             assert_ne!(verdicts, [Verdict::Yield; 2], "{old:?} and {new:?}");

@@ -204,7 +204,7 @@ pub(crate) fn lift_bar(database: &Database, was_rehearsal: bool) -> Result<bool,
         meta.remove("refused")?;
         meta.remove("bar")?;
         meta.insert("stores", &*to_postcard(&stores))?;
-        // The rival may have served until now.
+        // The other cluster may have served until now.
         if matches!(bar.cause, BarCause::StillServing | BarCause::Superseded | BarCause::Diverged) {
             waited::save(write, Some(Duration::ZERO))?;
         }

@@ -243,7 +243,7 @@ impl Harness {
         core.promote(now, Duration::ZERO);
         if is_demoted {
             core.demote(now);
-            now = now + Duration::from_secs(1_000);
+            now += Duration::from_secs(1_000);
             core.handle_timeout(now);
             while core.poll_effect().is_some() {}
             core.promote(now, Duration::ZERO);

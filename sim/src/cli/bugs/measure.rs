@@ -207,7 +207,7 @@ fn kind_of(test: &str) -> &'static str {
     let is_in = |module: &str| test.starts_with(module);
     if is_in("core::conformance") {
         "conformance"
-    } else if test.contains("fuzzer::") || is_in("laws") {
+    } else if test.contains("fuzzer::") || is_in("properties") {
         "proptest"
     } else {
         "unit"

@@ -154,15 +154,15 @@ impl FaultyDisk {
         self.state().store().durable.clone()
     }
 
-    /// Runs `rival` just before the `after`-th acquisition of the free lock, to race for it. Both 0
+    /// Runs `contender` just before the `after`-th acquisition of the free lock, to race for it. Both 0
     /// and 1 mean the next.
-    pub fn set_rival(&self, after: u32, rival: impl FnOnce() + Send + 'static) {
-        self.state().rival = Some((after, Box::new(rival)));
+    pub fn set_contender(&self, after: u32, contender: impl FnOnce() + Send + 'static) {
+        self.state().contender = Some((after, Box::new(contender)));
     }
 
-    /// Cancels [`set_rival`](Self::set_rival).
-    pub fn remove_rival(&self) {
-        self.state().rival = None;
+    /// Cancels [`set_contender`](Self::set_contender).
+    pub fn remove_contender(&self) {
+        self.state().contender = None;
     }
 
     /// Makes the disk full, or frees space.

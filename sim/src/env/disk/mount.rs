@@ -166,9 +166,9 @@ impl StorageBackend for Mount {
 
     fn try_lock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<bool, BackendError> {
         require_whole_file(start, end)?;
-        let rival = self.state()?.poll_rival();
-        if let Some(rival) = rival {
-            rival();
+        let contender = self.state()?.poll_contender();
+        if let Some(contender) = contender {
+            contender();
         }
         Ok(*self.state()?.locks.entry(self.file).or_insert(self.id) == self.id)
     }

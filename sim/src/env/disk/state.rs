@@ -60,7 +60,7 @@ pub(super) struct DiskState {
     /// The mount that holds the lock of each file.
     pub(super) locks: BTreeMap<FileId, u64>,
     /// A countdown of lock acquisitions, and the callback that runs before the last one.
-    pub(super) rival: Option<(u32, Callback)>,
+    pub(super) contender: Option<(u32, Callback)>,
     /// The ID of the latest mount.
     pub(super) mounts: u64,
     pub(super) counters: Counters,
@@ -119,11 +119,11 @@ impl DiskState {
         self.trap.take().map(|(_, callback)| callback)
     }
 
-    /// Counts an attempt on the free lock, and returns the rival if it is due.
-    pub(super) fn poll_rival(&mut self) -> Option<Callback> {
-        let (left, _) = self.rival.as_mut().filter(|_| self.locks.is_empty())?;
+    /// Counts an attempt on the free lock, and returns the contender if it is due.
+    pub(super) fn poll_contender(&mut self) -> Option<Callback> {
+        let (left, _) = self.contender.as_mut().filter(|_| self.locks.is_empty())?;
         *left = left.saturating_sub(1);
-        self.rival.take_if(|(left, _)| *left == 0).map(|(_, rival)| rival)
+        self.contender.take_if(|(left, _)| *left == 0).map(|(_, contender)| contender)
     }
 
     /// Applies a write or a length change to the cache.

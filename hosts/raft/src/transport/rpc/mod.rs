@@ -73,7 +73,7 @@ pub(crate) struct StatusRecord {
 enum WaitRecord {
     Holders(u64),
     Founders(Vec<String>),
-    Rival,
+    Conflict,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -133,7 +133,7 @@ impl From<Status> for StatusRecord {
         let wait = wait.map(|wait| match wait {
             Wait::Holders { seconds } => WaitRecord::Holders(seconds),
             Wait::Founders { absent } => WaitRecord::Founders(absent),
-            Wait::Rival => WaitRecord::Rival,
+            Wait::Conflict => WaitRecord::Conflict,
         });
         Self {
             member,
@@ -184,7 +184,7 @@ impl From<StatusRecord> for Status {
             wait: wait.map(|wait| match wait {
                 WaitRecord::Holders(seconds) => Wait::Holders { seconds },
                 WaitRecord::Founders(absent) => Wait::Founders { absent },
-                WaitRecord::Rival => Wait::Rival,
+                WaitRecord::Conflict => Wait::Conflict,
             }),
         }
     }

@@ -66,7 +66,7 @@ impl Calls {
     }
 
     /// The other intact calls that wait for or hold a lock or election, including those of the same session.
-    pub(super) fn rivals(&self, own: &Active, queue: &Queue) -> impl Iterator<Item = &Active> {
+    pub(super) fn contenders(&self, own: &Active, queue: &Queue) -> impl Iterator<Item = &Active> {
         self.active.values().filter(move |other| {
             other.id != own.id
                 && other.call.method.contends_for() == Some(queue)

@@ -24,15 +24,15 @@ impl Rule for Exclusion {
     fn on_result(&mut self, calls: &Calls, call: &Active, outcome: &Outcome<'_>) -> Check {
         let conflict = match (&call.call.method, outcome) {
             (Method::Leader(queue), Outcome::Leader(leader)) => {
-                calls.rivals(call, queue).find(|rival| {
-                    rival.acquired.is_some_and(|(since, token)| {
+                calls.contenders(call, queue).find(|contender| {
+                    contender.acquired.is_some_and(|(since, token)| {
                         since < call.began && leader.is_none_or(|leader| leader.token != token)
                     })
                 })
             }
             _ => match acquired(calls, call, outcome) {
                 Some((queue, _)) => {
-                    calls.rivals(call, queue).find(|rival| rival.acquired.is_some())
+                    calls.contenders(call, queue).find(|contender| contender.acquired.is_some())
                 }
                 None => return Check::skip(),
             },
@@ -87,13 +87,13 @@ impl Rule for Fairness {
     fn on_result(&mut self, calls: &Calls, call: &Active, outcome: &Outcome<'_>) -> Check {
         let Some((queue, _)) = acquired(calls, call, outcome) else { return Check::skip() };
         // A `try_lock` leaves the queue before it returns, and so does a call that a quota refuses.
-        let waits = |rival: &&Active| {
-            rival.acquired.is_none()
-                && !rival.is_over_quota
-                && !matches!(rival.call.method, Method::TryLock(_))
+        let waits = |contender: &&Active| {
+            contender.acquired.is_none()
+                && !contender.is_over_quota
+                && !matches!(contender.call.method, Method::TryLock(_))
         };
-        let mut waiters = calls.rivals(call, queue).filter(waits);
-        match waiters.find(|rival| rival.queued.is_some_and(|queued| queued < call.began)) {
+        let mut waiters = calls.contenders(call, queue).filter(waits);
+        match waiters.find(|contender| contender.queued.is_some_and(|queued| queued < call.began)) {
             Some(first) => {
                 let expected = format_args!("the turn of {first}, which was queued first");
                 fail(expected, call, outcome, None).with(first.subjects())

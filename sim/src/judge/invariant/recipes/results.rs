@@ -33,7 +33,7 @@ impl Rule for JustifiedResults {
                 Some("an error, since the session is closed".to_owned())
             }
             (Method::TryLock(queue), Outcome::Refused) if calls.is_intact(call) => {
-                (!has_rival(calls, call, queue)).then(|| {
+                (!has_contender(calls, call, queue)).then(|| {
                     let from = call.began.index;
                     let to = calls.history.applied();
                     format!("{queue}, for which no other caller came first from {from} to {to}")
@@ -56,9 +56,9 @@ impl Rule for JustifiedResults {
     }
 }
 
-/// Whether a rival justifies the refusal of a `try_lock`. The call yields to a caller that holds the lock or arrived
+/// Whether a contender justifies the refusal of a `try_lock`. The call yields to a caller that holds the lock or arrived
 /// first, and to a later one only after its timeout.
-fn has_rival(calls: &Calls, call: &Active, queue: &Queue) -> bool {
+fn has_contender(calls: &Calls, call: &Active, queue: &Queue) -> bool {
     let queued = call.queued.filter(|_| call.elapsed < TIE_TIMEOUT).zip(call.call.lease);
     let token = queued.and_then(|(queued, lease)| calls.history.last_token(lease, queued.index));
     calls.history.attempts(queue, call.began.index, token.unwrap_or(LogIndex(u64::MAX))) > 1

@@ -1,11 +1,11 @@
-//! Property tests with quickcheck. A law is a property that holds for every input.
+//! Property tests with quickcheck.
 //!
-//! Each law takes the implementation as a function. The real one must satisfy it, and each broken one (a canary) must
+//! Each property takes the implementation as a function. The real one must satisfy it, and each broken one (a canary) must
 //! fail with the expected message. The seed and the number of cases are fixed.
 
 use std::fmt::Debug;
 
-use test_support::laws::{Outcome, assert_refuted, ensure, holds};
+use test_support::properties::{Outcome, assert_refuted, ensure, holds};
 
 mod any;
 mod contract;

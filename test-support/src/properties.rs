@@ -1,4 +1,4 @@
-//! Runs a law on one input for each seed.
+//! Runs a property on one input for each seed.
 
 use std::fmt::Debug;
 use std::ops::Range;
@@ -9,15 +9,17 @@ use quickcheck::{Arbitrary, Gen};
 use crate::harness::only_seed;
 use crate::seeds;
 
-/// The result of a law for one input.
+/// The result of a property for one input.
 pub type Outcome = Result<(), String>;
 
 /// Panics with the shrunk counterexample, if there is one.
-pub fn holds<A: Arbitrary + Debug>(cases: usize, law: fn(&A) -> Outcome) {
-    let Some((seed, mut input, mut broken)) = find(seeds::or(0..cases as u64), law) else { return };
+pub fn holds<A: Arbitrary + Debug>(cases: usize, property: fn(&A) -> Outcome) {
+    let Some((seed, mut input, mut broken)) = find(seeds::or(0..cases as u64), property) else {
+        return;
+    };
     let mut smaller = input.shrink();
     while let Some(next) = smaller.next() {
-        if let Err(still_broken) = check_law(law, &next) {
+        if let Err(still_broken) = check_property(property, &next) {
             smaller = next.shrink();
             input = next;
             broken = still_broken;
@@ -26,24 +28,32 @@ pub fn holds<A: Arbitrary + Debug>(cases: usize, law: fn(&A) -> Outcome) {
     panic!("{broken}\nof {input:?}\nreplay it with {}", only_seed(seed));
 }
 
-/// Panics unless some input violates the law with this message.
+/// Panics unless some input violates the property with this message.
 #[track_caller]
-pub fn assert_refuted<A: Arbitrary + Debug>(cases: usize, words: &str, law: fn(&A) -> Outcome) {
-    let (_, input, broken) = find(0..cases as u64, law).expect("something breaks the law");
+pub fn assert_refuted<A: Arbitrary + Debug>(
+    cases: usize,
+    words: &str,
+    property: fn(&A) -> Outcome,
+) {
+    let (_, input, broken) =
+        find(0..cases as u64, property).expect("something breaks the property");
     assert!(broken.contains(words), "not in the words {words:?}: {broken}\nof {input:?}");
 }
 
 /// The first counterexample, with its seed and its message.
-fn find<A: Arbitrary>(mut seeds: Range<u64>, law: fn(&A) -> Outcome) -> Option<(u64, A, String)> {
+fn find<A: Arbitrary>(
+    mut seeds: Range<u64>,
+    property: fn(&A) -> Outcome,
+) -> Option<(u64, A, String)> {
     seeds.find_map(|seed| {
         let input = A::arbitrary(&mut Gen::from_size_and_seed(SIZE, seed));
-        check_law(law, &input).err().map(|broken| (seed, input, broken))
+        check_property(property, &input).err().map(|broken| (seed, input, broken))
     })
 }
 
 /// A panic counts as a violation with the panic's message.
-fn check_law<A>(law: fn(&A) -> Outcome, input: &A) -> Outcome {
-    panic::catch_unwind(AssertUnwindSafe(|| law(input))).unwrap_or_else(|panic| {
+fn check_property<A>(property: fn(&A) -> Outcome, input: &A) -> Outcome {
+    panic::catch_unwind(AssertUnwindSafe(|| property(input))).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<&str>().map(ToString::to_string);
         Err(text.or_else(|| panic.downcast_ref().cloned()).unwrap_or_default())
     })

@@ -58,7 +58,7 @@ struct Observed {
     digest: Digest,
 }
 
-// Laws
+// Properties
 
 fn replays(
     first: fn(&Record) -> Vec<Observed>,

@@ -4,7 +4,7 @@ use std::process::Command;
 
 use quickcheck::{Arbitrary, Gen};
 use serde_json::Value;
-use test_support::laws::{ensure, holds};
+use test_support::properties::{ensure, holds};
 
 const CASES: usize = 25;
 

@@ -58,7 +58,7 @@ fn canary_wrong_arithmetic() {
     assert_refuted(CASES, "is less than is left", |look| noted(one_less, look));
 }
 
-// Laws
+// Properties
 
 #[derive(Clone, Copy)]
 struct Arithmetic {

@@ -1,6 +1,6 @@
 //! A member can resume from its state at any log index.
 //!
-//! `core::fuzzer` tests this for the core. These laws cover a member that restarts from its store or installs a snapshot.
+//! `core::fuzzer` tests this for the core. These properties cover a member that restarts from its store or installs a snapshot.
 
 use lessor::backend::{Backend, MemoryBackend, Stored};
 use lessor::{

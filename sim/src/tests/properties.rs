@@ -1,7 +1,7 @@
 //! Property tests of scenario files: they round-trip, and any input either parses or gives a one-line error with a line
 //! number.
 //!
-//! As in `lessor`, each law runs against the real implementation and against broken ones, with fixed seeds.
+//! As in `lessor`, each property runs against the real implementation and against broken ones, with fixed seeds.
 
 use std::fs;
 use std::path::Path;
@@ -9,7 +9,7 @@ use std::path::Path;
 use crate::scenario::{ScenarioError, Script};
 use crate::tests::generate;
 use quickcheck::{Arbitrary, Gen};
-use test_support::laws::{Outcome, assert_refuted, ensure, holds};
+use test_support::properties::{Outcome, assert_refuted, ensure, holds};
 
 use self::edited::{Bytes, Edited};
 
@@ -48,7 +48,7 @@ fn canary_lossy_writer_and_vague_parser() {
     assert_refuted(FILES, "no line of it", |bytes| load(without_a_line, bytes));
 }
 
-// Laws
+// Properties
 
 type Read = fn(&str) -> Result<Script, ScenarioError>;
 type Write = fn(&Script) -> String;

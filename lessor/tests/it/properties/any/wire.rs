@@ -1,4 +1,4 @@
-//! Generators that only the record laws need: a lessor's effects, and a member's inputs and outputs.
+//! Generators that only the record properties need: a lessor's effects, and a member's inputs and outputs.
 
 use lessor::{
     Confirmation, Effect, Error, ExpiredBatch, LeaseStatus, MemberId, MemberInput, Output,
