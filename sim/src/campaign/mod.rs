@@ -11,7 +11,6 @@ pub(crate) mod exhaust;
 #[cfg(feature = "cli")]
 pub(crate) mod files;
 mod fingerprint;
-#[cfg(feature = "cli")]
 pub(crate) mod guided;
 #[cfg(feature = "cli")]
 pub(crate) mod machine;
@@ -20,7 +19,6 @@ pub(crate) mod moved_cuts;
 pub(crate) mod mutants;
 pub(crate) mod pool;
 pub(crate) mod results;
-#[cfg(feature = "cli")]
 pub(crate) mod seeds;
 pub(crate) mod shrink;
 pub(crate) mod summary;

@@ -71,7 +71,6 @@ pub use self::parts::run::Fork;
 pub(crate) use self::recorded::Recorded;
 pub use self::recorded::Recording;
 pub(crate) use self::reopen::Recovered;
-#[cfg(feature = "cli")]
 pub(crate) use self::report::REQUIREMENTS;
 
 pub(crate) const UNSERVED: &str =
