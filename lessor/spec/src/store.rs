@@ -82,7 +82,9 @@ impl Store {
             self.changed.insert(*id, index);
         };
         match &proposal.command {
-            Command::Grant { id, .. } if before.is_retired(*id) => {
+            Command::Grant { id, .. }
+                if before.is_retired(*id) && before.items.values().any(|it| it == id) =>
+            {
                 change(id);
                 self.lost = index;
             }
