@@ -32,6 +32,8 @@ pub(super) struct Cluster {
     /// The scenario's host, store and log.
     pub(super) parts: Parts,
     pub(super) nodes: BTreeMap<MemberId, NodeHandle>,
+    /// Runs the requests. madsim never frees the finished tasks of its main node.
+    callers: NodeHandle,
     /// Each running member's channels, for the modelled log's events and a custom log's messages.
     pub(super) logs: BTreeMap<MemberId, (EventSender, MessageSender)>,
     /// The request handler of each member that has begun to serve.
@@ -59,6 +61,7 @@ impl Cluster {
             shared,
             parts,
             nodes: BTreeMap::new(),
+            callers: madsim::runtime::Handle::current().create_node().build(),
             logs: BTreeMap::new(),
             services: Arc::default(),
             calls: Arc::default(),
@@ -205,7 +208,7 @@ impl Cluster {
                 let calls = self.calls.clone();
                 let (waiting, cancelled) = oneshot::channel::<()>();
                 lock(&self.calls).insert(call, waiting);
-                spawn(async move {
+                self.callers.spawn(async move {
                     let answer = match service {
                         Some(service) => tokio::select! {
                             biased;
@@ -304,7 +307,7 @@ impl Cluster {
         let calls = self.calls.clone();
         let (waiting, mut cancelled) = oneshot::channel::<()>();
         lock(&self.calls).insert(call, waiting);
-        spawn(async move {
+        self.callers.spawn(async move {
             let clock = HerdClock::new(shared.clone(), client);
             let kept = match handle {
                 Some(handle) => tokio::select! {
@@ -469,4 +472,4 @@ async fn scheduled<T>(shared: &Shared, member: MemberId, task: impl Future<Outpu
 const ABORT_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// madsim keeps each finished task until it is asked to count them, which the cluster does after so many actions.
-const PRUNE_INTERVAL: u64 = 1 << 16;
+const PRUNE_INTERVAL: u64 = 1 << 12;
