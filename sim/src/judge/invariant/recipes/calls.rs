@@ -55,6 +55,12 @@ pub(super) struct Moment {
 }
 
 impl Calls {
+    /// Forgets what depends on the old log. Clients run on, so their closed sessions and stopped handles stay so.
+    pub(super) fn handle_restore(&mut self) {
+        let Self { now, closed, stopped, .. } = std::mem::take(self);
+        *self = Self { now, closed, stopped, ..Self::default() };
+    }
+
     /// Whether the session's process runs and the log has not revoked its lease.
     pub(super) fn is_live(&self, lease: LeaseId) -> bool {
         self.sessions.contains_key(&lease) && !self.history.is_revoked(lease)

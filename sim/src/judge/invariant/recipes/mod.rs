@@ -66,7 +66,8 @@ impl<R: Rule> Checker for Recipe<R> {
     fn on_event(&mut self, event: &Event<'_>) -> Check {
         self.calls.now = event.now;
         if let Kind::BeganAnew { entries, .. } = event.kind {
-            (self.calls, self.rule) = Default::default();
+            self.calls.handle_restore();
+            self.rule = R::default();
             let mut state = State::default();
             for entry in entries {
                 self.on_agreed(event.now, entry, &state.apply(entry));

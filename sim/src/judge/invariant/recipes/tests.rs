@@ -389,3 +389,17 @@ fn quota_fails_only_a_waiting_call() {
     assert!(!run.returns(call, &Acquired(LogIndex(3))));
     assert!(run.returns(call, &Failed(&error)));
 }
+
+#[test]
+fn restore_keeps_what_clients_have_ended() {
+    let stopped = Error::Call(RequestError::Stopped.into());
+    for (method, error) in [(Method::Close, Error::SessionClosed), (Method::Stop, stopped)] {
+        let mut run = Run::<JustifiedResults>::new();
+        run.begin(1, method);
+        let kind = Kind::BeganAnew { config: &crate::scenario::Configs::default(), entries: &[] };
+        let event = Event { now: Duration::ZERO, member: None, clock: Instant::ZERO, kind };
+        assert!(!run.checker.on_event(&event).is_failure());
+        assert!(!run.call(1, Method::TryLock(lock()), &Failed(&error)));
+        assert!(run.call(2, Method::TryLock(lock()), &Failed(&error)));
+    }
+}
