@@ -13,6 +13,7 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
 use crate::host::app::is_of_application;
+use crate::host::task::current_member;
 
 /// The log level.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
@@ -38,7 +39,7 @@ impl From<Level> for LevelFilter {
 
 /// Starts printing the log of `lessor` and of the user's code to standard error. No `members` means all.
 pub(crate) fn start(level: Level, members: &[u64], times: RangeInclusive<Duration>) {
-    let members = Vec::from_iter(members.iter().map(u64::to_string));
+    let members = members.to_vec();
     let is_wanted = dynamic_filter_fn(move |line, _| {
         let is_selected =
             |(at, member)| times.contains(&at) && (members.is_empty() || members.contains(&member));
@@ -55,11 +56,10 @@ pub(crate) fn start(level: Level, members: &[u64], times: RangeInclusive<Duratio
         .init();
 }
 
-/// The virtual time and the member of the task that is running.
-fn origin() -> Option<(Duration, String)> {
-    // Members are madsim's first nodes, in order, so the node ID is the member's number.
+/// The virtual time and the member of the task that is running, or 0 outside a member.
+fn origin() -> Option<(Duration, u64)> {
     madsim::time::TimeHandle::try_current()
-        .map(|time| (time.elapsed(), madsim::plugin::node().to_string()))
+        .map(|time| (time.elapsed(), current_member().map_or(0, |member| member.0)))
 }
 
 struct VirtualTime;

@@ -21,7 +21,7 @@ use super::operator::Operator;
 use super::raft::remedy_of;
 use super::runtime::HerdClock;
 use super::seat::{Seat, Service, Services};
-use super::task::spawn;
+use super::task::{register_node, spawn};
 use super::testbed::{HostError, Parts};
 use super::{POLL_INTERVAL, RETRY_DELAY, Shared, lock, panics, spin};
 use crate::judge::{Finding, Kind, PropertyDef};
@@ -371,6 +371,7 @@ impl Cluster {
             let number = u8::try_from(member.0).expect("members are few");
             supervisor.create_node().name(name).ip([10, 0, 0, number].into()).build()
         });
+        register_node(node.id(), member);
         // An engine that was aborted leaves its process behind, and the commit that is in flight there.
         if !self.aborted.remove(&member) {
             supervisor.restart(node.id());
