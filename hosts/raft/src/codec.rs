@@ -56,7 +56,7 @@ pub(crate) enum Notice {
     /// The sender has refused a message of the process that has opened this store.
     Refusal(Store),
     /// A process claims to be this later start of the receiver's store.
-    OtherStart(Store),
+    Rival(Store),
 }
 
 /// What this crate adds to the messages of raft-rs.

@@ -53,7 +53,7 @@ impl Peer {
             && let Some(other) = self.outbox.stores.later_start(from.0, &envelope.stores)
         {
             if self.may_notify(from) {
-                let notice = self.encode_gossip(from.0, Some(Notice::OtherStart(other)));
+                let notice = self.encode_gossip(from.0, Some(Notice::Rival(other)));
                 self.outbox.push(Output::Send(from, notice));
             }
             return Ok(false);
@@ -142,7 +142,7 @@ impl Peer {
             self.admission.vouched_until = self.evidence_deadline();
             self.admission.waits_until = 0;
         }
-        if let Some(Notice::OtherStart(other)) = card.notice {
+        if let Some(Notice::Rival(other)) = card.notice {
             self.overtake(other);
         }
     }

@@ -87,7 +87,7 @@ pub fn describe_message(bytes: &[u8]) -> String {
     };
     let control = match card.and_then(|card| card.notice) {
         Some(Notice::Refusal(_)) => Some("refusal of the receiver's store".to_owned()),
-        Some(Notice::OtherStart(_)) => {
+        Some(Notice::Rival(_)) => {
             Some("notice of a later start of the receiver's store".to_owned())
         }
         None => control.as_ref().map(control_message),
