@@ -10,18 +10,18 @@ use std::time::Duration;
 
 use lessor::MemberId;
 use lessor_test::Directory;
-use madsim::task::NodeId;
 
+use super::task::current_member;
 use super::{Shared, lock};
 use crate::env::disk::Mount;
 use crate::scenario::PartName;
 use crate::world::Sharing;
 
-/// The node and the disk of each member that has a directory. The mount is invalid once its process has ended.
-pub(super) type Users = Arc<Mutex<BTreeMap<MemberId, (NodeId, Mount)>>>;
+/// The disk of each member that has a directory. The mount is invalid once its process has ended.
+pub(super) type Users = Arc<Mutex<BTreeMap<MemberId, Mount>>>;
 
 impl Shared {
-    /// Returns a member's directory. Its first call must be in a task of that member.
+    /// Returns a member's directory.
     pub(super) fn directory(&self, member: MemberId, sharing: Sharing) -> Directory {
         if !self.world().has_directory(member) {
             self.mount_directories(member);
@@ -29,18 +29,19 @@ impl Shared {
         let users = self.directory_users.clone();
         let inject = move |operation| {
             // A thread of `spawn_blocking` has no node.
-            let node = madsim::runtime::Handle::try_current().ok().map(|_| madsim::plugin::node());
+            let writer = madsim::runtime::Handle::try_current().ok().and_then(|_| current_member());
             let users = lock(&users);
-            let (_, mount) =
-                users.values().find(|(it, _)| Some(*it) == node).unwrap_or(&users[&member]);
-            mount.inject(operation)
+            writer
+                .and_then(|writer| users.get(&writer))
+                .unwrap_or(&users[&member])
+                .inject(operation)
         };
         self.world().directory(member, sharing, |directory| directory.set_injector(inject))
     }
 
     fn mount_directories(&self, member: MemberId) {
         let mount = self.world().disk(member).mount();
-        lock(&self.directory_users).insert(member, (madsim::plugin::node(), mount));
+        lock(&self.directory_users).insert(member, mount);
     }
 
     /// Lets a new process use the member's directories, once the tasks of the last one were dropped. Their destructors
