@@ -26,7 +26,7 @@ impl Interrupt {
         // Without a handler a signal just ends the process.
         let Ok(mut signals) = Signals::new([SIGINT, SIGTERM]) else { return interrupt };
         // `nohup` ignores SIGHUP, which a handler would undo.
-        #[cfg(target_os = "linux")]
+        #[cfg(all(tokio_unstable, target_os = "linux"))]
         if !lessor_sim_libc::is_ignored(signal_hook::consts::SIGHUP) {
             let _ = signals.add_signal(signal_hook::consts::SIGHUP);
         }
