@@ -15,17 +15,19 @@ fn run(bug: Option<&str>, file: &str, arguments: &str) -> (i32, String) {
     )
 }
 
-/// The cut precedes the revoke's first write, and so is harmless even with two transactions.
+/// The cut precedes the revoke's first write, and so is harmless even with two transactions. `shrink` states
+/// such answers, and the last one holds only with this cut.
 const CUT_REVOKE: &str = r#"
 schema = 12
 duration = "9s"
 times_from = "start"
 step = [
-  { at = "1s", grant = { lease = 7, ttl = "60s" } },
+  { at = "1s", grant = { lease = 7, ttl = "60s", answer = "ok" } },
   { at = "2s", attach = { lease = 7, items = ["key"] } },
   { at = "3s", crash = { member = 1, when = "during-commit", disk_operation = 1, unsynced = "drop" } },
-  { at = "3s", revoke = { lease = 7 } },
+  { at = "3s", revoke = { lease = 7, member = 1 } },
   { at = "4s", restart = { member = 1 } },
+  { at = "6s", lookup = { lease = 7, answer = "ok" } },
 ]
 "#;
 

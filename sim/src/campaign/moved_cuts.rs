@@ -9,14 +9,12 @@ use crate::scenario::{Crash, CrashWhen, Fault, Instruction, Script};
 /// A commit with more disk operations is cut only at its first ones.
 const MOST_OPERATIONS: u64 = 64;
 
-/// Returns a variant of the file that fails, if the file itself passes. A file with expectations has no variants,
-/// because they may depend on the operation.
+/// Returns a variant of the file that fails, if the file itself passes. A variant has no expectations or answers,
+/// because those may depend on the operation.
 pub(crate) fn failing_variant(testbed: &Testbed, file: &Script) -> Option<Script> {
     let mut file = file.drawn();
     let cuts = cuts_of(&mut file).len();
-    let expects =
-        !file.expects.is_empty() || file.steps.iter().any(|step| step.answer_id().is_some());
-    if cuts == 0 || expects || !file.has_own_parts() {
+    if cuts == 0 || !file.has_own_parts() {
         return None;
     }
     let run = |scenario: &Script| {
@@ -27,6 +25,9 @@ pub(crate) fn failing_variant(testbed: &Testbed, file: &Script) -> Option<Script
         )
     };
     run(&file).0.then_some(())?;
+    file.expects.clear();
+    file.drop_answers(|_| true);
+    file.ends_early = false;
     for cut in 0..cuts {
         for operation in 1..=MOST_OPERATIONS {
             let mut variant = file.clone();
