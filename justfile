@@ -126,7 +126,7 @@ check-msrv:
         exit 1
     }
     cargo "+$oldest" check --locked --package lessor --package lessor-raft --package lessor-raft-cli --package lessor-spec --package lessor-test \
-        --package lessor-sim --package lessor-server --all-features --target-dir "${CARGO_TARGET_DIR:-target}/msrv"
+        --package lessor-sim --package lessor-server --package lessor-etcd-sim --all-features --target-dir "${CARGO_TARGET_DIR:-target}/msrv"
 
 # runs the manual and the examples of a release, by default the last, against today's crates (docs/internals/releasing.md)
 programs of=last_release:
