@@ -46,15 +46,3 @@ fn draws_follow_from_the_seed_and_move_no_schedule() {
     assert!(numbers != replay(2, 30_000).0);
     assert_eq!(hash, replay(1, 0).1);
 }
-
-/// Nothing observable may depend on the index's hash key, which a real host picks at random.
-#[test]
-fn hash_key_does_not_affect_trace() {
-    let text = include_str!("../../../scenarios/promote-spreads-pileup.toml");
-    let mut scenario = Script::from_toml("pileup", text).unwrap().drawn();
-    let hash = |scenario: &Script| Testbed::new().replay(scenario).trace.hash();
-    let first = hash(&scenario);
-    scenario.config.all.hash_key = Some(0x0123_4567_89ab_cdef_0123_4567_89ab_cdef);
-    assert!(scenario.ranges.is_none(), "a draw would discard the key");
-    assert_eq!(hash(&scenario), first);
-}

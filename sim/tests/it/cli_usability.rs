@@ -283,15 +283,20 @@ fn failed_expectation_shows_context() {
 
 // Ctrl-C
 
-/// Long enough to be interrupted: thousands of lessees for ten days.
+/// Long enough to be interrupted: thousands of clients for an hour.
 const LONG: &str = "schema = 1\nstore = \"journal\"\nduration = \"1h\"\n[[herd]]\nname = \"s\"\n\
     leases = 20000\nfirst_lease = 1\nttl = \"5s\"\nstart = \"1s\"\nrenew_every = \"1s\"\n";
 
 #[test]
 fn second_ctrl_c_exits_immediately() {
     let (_directory, long) = file("long.toml", LONG);
-    let mut child = command(&["run", &long])
-        .stdout(Stdio::null())
+    // A full output keeps the process from ending after the first signal.
+    let (_reader, mut output) = std::os::unix::net::UnixStream::pair().unwrap();
+    output.set_nonblocking(true).unwrap();
+    std::io::copy(&mut std::io::repeat(0), &mut output).unwrap_err();
+    output.set_nonblocking(false).unwrap();
+    let mut child = command(&["run", &long, "--json", "-"])
+        .stdout(std::os::fd::OwnedFd::from(output))
         .stderr(Stdio::piped())
         .spawn()
         .expect("it runs");
@@ -311,6 +316,7 @@ fn second_ctrl_c_exits_immediately() {
     assert!(printed.contains("cancelling the replays in progress"), "{printed}");
     assert!(printed.ends_with("; press Ctrl-C again to stop now"), "{printed}");
     interrupt();
+    until("lessor-sim: interrupted again: ");
     assert_eq!(child.wait().expect("it can be waited for").code(), Some(130));
 }
 

@@ -118,8 +118,9 @@ fn signalled(
         .unwrap();
     let mut lines = BufReader::new(child.stderr.take().unwrap()).lines();
     lines.find(|line| line.as_ref().unwrap().contains(cue)).unwrap().unwrap();
-    let script = String::from_iter(signals.iter().map(|it| format!("kill -{it} {};", child.id())));
-    Command::new("sh").args(["-c", &script]).status().unwrap();
+    for signal in signals {
+        test_support::machine::signal(signal, &child.id().to_string());
+    }
     lines.for_each(drop);
     child.wait().unwrap().code()
 }

@@ -209,7 +209,8 @@ fn store_in_a_directory_is_tested() {
     )
     .run();
     let volatile = Testbed::new().backend_in_directory("mine", |_| Ok(MemoryBackend::new()));
-    assert!(campaign(volatile).try_run().is_err());
+    let failure = campaign(volatile).try_run().unwrap_err();
+    assert!(failure.scenario().is_some(), "{failure}");
 }
 
 #[test]

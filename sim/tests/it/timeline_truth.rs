@@ -139,13 +139,12 @@ fn page(scenario: &Script) -> String {
 }
 
 /// The lines of the self-test that say how the page differs from the truth.
-fn lies(page: &str) -> Option<Vec<String>> {
-    let result = self_test(&browser()?, page, "1400,1000", "&theme=light");
+fn lies(page: &str) -> Vec<String> {
+    let result =
+        self_test(&browser().expect("the caller has checked"), page, "1400,1000", "&theme=light");
     let compared = Vec::from_iter(result.lines().filter(|line| line.contains(" are true")));
     assert_eq!(compared.len(), 6, "{result}");
-    Some(
-        compared.into_iter().filter(|line| line.starts_with("FAILED")).map(str::to_owned).collect(),
-    )
+    compared.into_iter().filter(|line| line.starts_with("FAILED")).map(str::to_owned).collect()
 }
 
 fn staged(body: &str) -> Script {
@@ -172,8 +171,8 @@ fn timeline_is_true() {
     let generated = test_support::seeds::or(0..8).map(|seed| Testbed::new().scenario(seed));
     let staged = [LONG_TTL, JUMP, GROUPS, PARTITIONS, LOST_SESSIONS].map(staged);
     let found = staged.into_iter().chain(generated).filter_map(|scenario| {
-        let lies = lies(&page(&scenario)).filter(|lies| !lies.is_empty())?;
-        Some(format!("{}: {}", scenario.name, lies.join("\n")))
+        let lies = lies(&page(&scenario));
+        (!lies.is_empty()).then(|| format!("{}: {}", scenario.name, lies.join("\n")))
     });
     let found = Vec::from_iter(found);
     assert!(found.is_empty(), "{}", found.join("\n"));
@@ -204,7 +203,7 @@ fn canary_false_timeline() {
     ] {
         let page = page(&staged(body));
         assert!(page.contains(right), "{right}");
-        let lies = lies(&page.replace(right, wrong)).unwrap();
+        let lies = lies(&page.replace(right, wrong));
         assert!(lies.iter().any(|line| line.contains(lie)), "{wrong}: {lies:?}");
     }
 }

@@ -302,7 +302,8 @@ async fn crashed_store() {
         let leases = site.open(1, 1).await;
         grant(&leases).await;
         assert!(leases.lookup(id).await.unwrap().is_some(), "{line}");
-        assert_eq!(leases.renew(id).await.is_err(), is_recovery, "{line}");
+        let refusal = leases.renew(id).await.err().map(|error| error.refusal());
+        assert_eq!(refusal, is_recovery.then_some(Some(lessor::Error::LeaseNotFound)), "{line}");
         leases.stop().await.unwrap();
     }
 }

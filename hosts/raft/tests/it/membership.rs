@@ -159,7 +159,10 @@ async fn standalone_engine_after_leave() {
         let engine = lessor::open(group.store(leader), config).await.unwrap();
         assert!(started.elapsed() > Duration::from_secs(2));
         assert!(engine.lookup(lease(1)).await.unwrap().is_some());
-        assert!(engine.renew(lease(1)).await.is_err());
+        assert_eq!(
+            engine.renew(lease(1)).await.unwrap_err().refusal(),
+            Some(lessor::Error::LeaseNotFound)
+        );
     }
 }
 

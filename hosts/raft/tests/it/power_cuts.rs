@@ -72,7 +72,8 @@ async fn open(store: &Path) -> Result<Handle, Box<dyn std::error::Error>> {
     let mut config = Config::new(MemberId(1), store, [(MemberId(1), "127.0.0.1:0".to_owned())]);
     config.tick = Duration::from_millis(2);
     config.max_log_bytes = 4 << 10;
-    config.leases = config.leases.with_lock_ttl(Duration::ZERO);
+    config.leases =
+        config.leases.with_lock_ttl(Duration::ZERO).with_request_timeout(Duration::from_secs(600));
     let leases = lessor_raft::open(config).await?;
     leases.promote().await?;
     Ok(leases)

@@ -35,29 +35,29 @@ fn correct_host_passes() {
 }
 
 macro_rules! mistakes {
-    ($($test:ident: $bug:ident,)*) => {$(
+    ($($test:ident: $bug:ident breaks $property:literal,)*) => {$(
         #[test]
         #[cfg_attr(not(all(target_os = "linux", target_env = "gnu")), ignore = "it needs power cuts")]
         fn $test() {
             let steps = search::<Standby<{ standby::$bug }>>(0).expect("it is found");
             let failure = check::<Standby<{ standby::$bug }>>(&steps).unwrap_err();
-            println!("{} steps: {failure}", steps.len());
+            assert!(failure.property() == $property && steps.len() <= 8, "{failure}");
             check::<Standby<CORRECT>>(&steps).unwrap();
         }
     )*};
 }
 
 mistakes! {
-    no_directory_sync: NO_DIRECTORY_SYNC,
-    no_file_sync: NO_FILE_SYNC,
-    stale_takeover: STALE_TAKEOVER,
-    serves_unlocked: SERVES_UNLOCKED,
-    unsaved_token: UNSAVED_TOKEN,
-    volatile_ids: VOLATILE_IDS,
-    dirty_read: DIRTY_READ,
-    unsaved_renew: UNSAVED_RENEW,
-    unsynced_takeover: UNSYNCED_TAKEOVER,
-    unsaved_expiry: UNSAVED_EXPIRY,
+    no_directory_sync: NO_DIRECTORY_SYNC breaks "S38",
+    no_file_sync: NO_FILE_SYNC breaks "S43",
+    stale_takeover: STALE_TAKEOVER breaks "S40",
+    serves_unlocked: SERVES_UNLOCKED breaks "S40",
+    unsaved_token: UNSAVED_TOKEN breaks "S41",
+    volatile_ids: VOLATILE_IDS breaks "S42",
+    dirty_read: DIRTY_READ breaks "S38",
+    unsaved_renew: UNSAVED_RENEW breaks "S38",
+    unsynced_takeover: UNSYNCED_TAKEOVER breaks "S39",
+    unsaved_expiry: UNSAVED_EXPIRY breaks "S39",
 }
 
 /// The correct host, with a flaw in its adapter. `IS_DECLARED` says whether its guarantees admit the flaw.
@@ -75,7 +75,7 @@ const HAS_SLOW_CLOCK: u8 = 4;
 const BREAKS_INVARIANT: u8 = 5;
 const PANICS: u8 = 6;
 const IGNORES_ARRIVAL: u8 = 7;
-const GRANTS_ANOTHER: u8 = 8;
+const LOOKS_UP_ANOTHER: u8 = 8;
 const NONE: u8 = 9;
 
 impl<const FLAW: u8, const IS_DECLARED: bool> Flawed<FLAW, IS_DECLARED> {
@@ -106,7 +106,7 @@ impl<const FLAW: u8, const IS_DECLARED: bool> Host for Flawed<FLAW, IS_DECLARED>
             }
             PANICS => assert!(self.turns < 3, "the third turn"),
             IGNORES_ARRIVAL => calls.iter_mut().for_each(|call| call.arrived = now),
-            GRANTS_ANOTHER => {
+            LOOKS_UP_ANOTHER => {
                 for call in &mut calls {
                     if let Request::Lookup { id } = &mut call.request {
                         *id = LeaseId::new(1).unwrap();
@@ -186,7 +186,7 @@ fn only_a_timely_renew_must_succeed() {
 #[test]
 fn lease_needs_a_grant() {
     let lookup = Step::Call(Request::Lookup { id: LeaseId::new(2).unwrap() });
-    assert_breaks::<GRANTS_ANOTHER>(&[grant(1, 5), lookup], "H3", "no request has granted");
+    assert_breaks::<LOOKS_UP_ANOTHER>(&[grant(1, 5), lookup], "H3", "no request has granted");
 }
 
 #[test]

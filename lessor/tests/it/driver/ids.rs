@@ -8,7 +8,7 @@ use lessor::backend::{Backend, MemoryBackend, RedbBackend};
 use lessor::driver::{Driver, Handle, LocalLog, TokioRuntime};
 use lessor::{Config, LeaseId};
 
-use super::recovery::Manual;
+use super::recovery::SetClock;
 
 #[tokio::test]
 async fn fresh_stores_generate_distinct_ids() {
@@ -85,7 +85,7 @@ async fn open(path: &Path) -> Handle {
 }
 
 async fn driven(store: impl Backend, config: &Config) -> Handle {
-    let runtime = Manual(TokioRuntime::new());
+    let runtime = SetClock(TokioRuntime::new(), None);
     let log = LocalLog::new();
     let (handle, driver) = Driver::open(config, runtime, store, log).await.unwrap();
     drop(tokio::spawn(driver.run()));

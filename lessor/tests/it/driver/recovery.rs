@@ -167,10 +167,11 @@ impl Backend for Shared {
     }
 }
 
-/// A clock that does not know the date.
-pub(super) struct Manual(pub(super) TokioRuntime);
+/// Tokio's runtime, with a time of day that stands still or is unknown.
+#[derive(Clone)]
+pub(super) struct SetClock(pub(super) TokioRuntime, pub(super) Option<u64>);
 
-impl Runtime for Manual {
+impl Runtime for SetClock {
     fn now(&self) -> lessor::Instant {
         self.0.now()
     }
@@ -185,6 +186,10 @@ impl Runtime for Manual {
         F: FnOnce() -> T + Send + 'static,
     {
         self.0.run_blocking(work)
+    }
+
+    fn unix_micros(&self) -> Option<u64> {
+        self.1
     }
 }
 
@@ -215,12 +220,12 @@ async fn unannounced_copy_on_local_log_repeats_no_id_or_token() {
 
 #[tokio::test]
 async fn runs_on_a_manual_clock_repeat() {
-    let run = async || first_grant(Manual(TokioRuntime::new()), &Shared::default()).await;
+    let run = async || first_grant(SetClock(TokioRuntime::new(), None), &Shared::default()).await;
     assert_eq!(run().await, run().await);
     assert_eq!(run().await.1, LogIndex(1));
 }
 
-/// A client holds a lock that the copy lacks, and a rival wants it.
+/// A client holds a lock that the copy lacks, and a contender wants it.
 async fn assert_one_holder<B: Backend>(
     open: impl Fn() -> B,
     back_up: impl Fn(),
@@ -242,14 +247,14 @@ async fn assert_one_holder<B: Backend>(
     timeout(41 * SECOND, drive(TokioRuntime::new(), open())).await.unwrap_err();
     let leases = drive(TokioRuntime::new(), open()).await;
     assert_eq!(started.elapsed().as_secs(), 63);
-    let rival = leases.grant(None, DAY).await.unwrap().id;
-    assert!(leases.claim(rival, ["lock"]).await.unwrap() > lost);
+    let contender = leases.grant(None, DAY).await.unwrap().id;
+    assert!(leases.claim(contender, ["lock"]).await.unwrap() > lost);
     assert_eq!(refusal(leases.renew(session).await), Some(Error::LeaseNotFound));
     leases.stop().await.unwrap();
 
     let leases = drive(TokioRuntime::new(), open()).await;
     assert_eq!(started.elapsed().as_secs(), 63);
-    leases.renew(rival).await.unwrap();
+    leases.renew(contender).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -263,7 +268,8 @@ async fn announced_copy_of_a_file_has_one_holder() {
 
 #[tokio::test(start_paused = true)]
 async fn announced_copy_of_any_backend_has_one_holder() {
-    let [store, copy] = [Shared::default(), Shared::default()];
+    let store = Shared::default();
+    let copy = Shared::default();
     let replace =
         |to: &Shared, from: &Shared| to.0.lock().unwrap().clone_from(&from.0.lock().unwrap());
     assert_one_holder(|| store.clone(), || replace(&copy, &store), || replace(&store, &copy)).await;

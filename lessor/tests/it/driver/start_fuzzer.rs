@@ -7,9 +7,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use lessor::backend::{RedbBackend, announce_recovery};
-use lessor::driver::{Driver, Handle, LocalLog, Runtime, TokioRuntime};
+use lessor::driver::{Driver, Handle, LocalLog, Runtime as _, TokioRuntime};
 use lessor::{Config, Error, Instant, LeaseId, LogIndex};
 use test_support::fuzz::{Case, Fuzzer, when};
+
+use super::recovery::SetClock;
 
 const FUZZER: Fuzzer = Fuzzer {
     seeds: 12,
@@ -140,7 +142,7 @@ impl Machine {
             return lessor::open(&self.path, Config::default()).await.unwrap();
         };
         *micros += 1_000_000;
-        let runtime = SetClock(TokioRuntime::new(), *micros);
+        let runtime = SetClock(TokioRuntime::new(), Some(*micros));
         let store = RedbBackend::open(&self.path).unwrap();
         let opened = Driver::open(&Config::default(), runtime, store, LocalLog::new()).await;
         let (handle, driver) = opened.unwrap();
@@ -187,31 +189,5 @@ impl Machine {
         if self.micros.is_none_or(|micros| token.0 < micros + 1_000_000) {
             self.token = token;
         }
-    }
-}
-
-/// Tokio's runtime, with a time of day that stands still.
-#[derive(Clone)]
-struct SetClock(TokioRuntime, u64);
-
-impl Runtime for SetClock {
-    fn now(&self) -> Instant {
-        self.0.now()
-    }
-
-    fn sleep_until(&self, deadline: Instant) -> impl Future<Output = ()> + Send {
-        self.0.sleep_until(deadline)
-    }
-
-    fn run_blocking<T, F>(&self, work: F) -> impl Future<Output = T> + Send + 'static
-    where
-        T: Send + 'static,
-        F: FnOnce() -> T + Send + 'static,
-    {
-        self.0.run_blocking(work)
-    }
-
-    fn unix_micros(&self) -> Option<u64> {
-        Some(self.1)
     }
 }

@@ -117,6 +117,7 @@ impl History {
             result.is_err() || now >= held_until,
             "{call:?} is served at {now}, but a lost lock may be held until {held_until}"
         );
+        let calls = &self.calls[self.first_call..];
         let mut during = self.states[call.began..].iter();
         let is_right = match (call.ask, &result) {
             (_, Err(RequestError::NotPrimary { .. } | RequestError::Unknown)) => true,
@@ -126,7 +127,7 @@ impl History {
                     self.last_issued = id.get();
                 }
                 // A retired lease keeps its ID until it is revoked or has expired.
-                let is_revoked = self.calls.iter().any(|it| it.ask == Ask::Revoke(*id));
+                let is_revoked = calls.iter().any(|it| it.ask == Ask::Revoke(*id));
                 let is_young = |ttl: &Ttl| now < self.converted_at + ttl.as_duration();
                 let first = &self.states[call.began];
                 let is_taken = self.is_retired(first, *id) && first.get(id).is_some_and(is_young);
@@ -151,8 +152,13 @@ impl History {
             ) => self.states[call.began]
                 .get(&id)
                 .is_none_or(|ttl| during.any(|it| it.get(&id) != Some(ttl))),
-            (Ask::Grant(chosen, _), Err(RequestError::Refused(Error::LeaseExists))) => {
-                chosen.is_some()
+            (Ask::Grant(Some(id), ttl), Err(RequestError::Refused(Error::LeaseExists))) => {
+                // One entry can grant and revoke an ID, so no state need have the lease.
+                let overlaps = |it: &Call| {
+                    matches!(it.ask, Ask::Grant(other, its) if other.is_none_or(|it| it == id) && its != ttl)
+                        && it.ended > call.began
+                };
+                during.any(|it| it.contains_key(&id)) || calls.iter().any(overlaps)
             }
             _ => false,
         };

@@ -39,7 +39,7 @@ fn each_round_draws_anew() {
 fn throttled_disk_excuses_a_handover() {
     let file = "schema = 12\nstep = [{ wait = '7s', stop = { member = 'leader' } },
         { at = '+1ms', throttle-disk = { member = 'all', bytes_per_second = 1000, for = '10s' } }]";
-    assert!(replay(file, 0).violations.is_empty());
+    clean(file, 0);
     let calm = clean("schema = 12\nstep = [{ wait = '7s', stop = { member = 'leader' } }]", 0);
     assert_eq!(calm.judged.of("L15"), 1);
 }

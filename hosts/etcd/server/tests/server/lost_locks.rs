@@ -43,11 +43,11 @@ async fn lock((session, leases): &(Session, Handle)) -> Result<(MutexGuard, LogI
     Ok((guard, timing::eventually("a claim", claim).await?))
 }
 
-/// A holder, and a rival that has taken its locks since the recovery.
+/// A holder, and a contender that has taken its locks since the recovery.
 struct Outcome {
     holder: (Session, Handle),
     lost: MutexGuard,
-    rival: MutexGuard,
+    contender: MutexGuard,
     _servers: [Server; 3],
 }
 
@@ -111,16 +111,16 @@ async fn lose_lock(recovery: Recovery, ttl: Ttl, lock_ttl: Duration) -> Result<O
                 .respawn(&format!("{alone} --force-new-cluster --salvage={salvages} {}", flags(1)));
         }
     }
-    let (rival, token) = lock(&session(&native, DAY).await).await.unwrap();
-    assert!(rival.token() > lost.token() && token > claimed);
-    Ok(Outcome { holder, lost, rival, _servers: servers })
+    let (contender, token) = lock(&session(&native, DAY).await).await.unwrap();
+    assert!(contender.token() > lost.token() && token > claimed);
+    Ok(Outcome { holder, lost, contender, _servers: servers })
 }
 
 async fn check(recovery: Recovery) {
     let ttl = Ttl::from_secs(6);
     let attempt = async || lose_lock(recovery, ttl, ttl.into()).await.ok();
-    let Outcome { lost, rival, .. } = &timing::eventually("a lock", attempt).await;
-    assert!(rival.is_valid() && !lost.is_valid());
+    let Outcome { lost, contender, .. } = &timing::eventually("a lock", attempt).await;
+    assert!(contender.is_valid() && !lost.is_valid());
     assert!(matches!(lost.lost().await, Error::SessionLost(_)));
 
     // A session that outlasts the wait ends at its next renew.
@@ -171,9 +171,10 @@ async fn rollback_of_the_only_voter() {
     server.signal("KILL").await;
 
     copy.spawn().logged(WAITS).await;
-    let (rival, _) = lock(&session(&native, DAY).await).await.unwrap();
-    assert!(rival.is_valid() && !lost.is_valid());
-    assert_eq!(copy.client.renew(session_of_a_day.0.lease().get()).await.unwrap(), 0);
+    let (contender, _) = lock(&session(&native, DAY).await).await.unwrap();
+    assert!(contender.is_valid() && !lost.is_valid());
+    let lease = session_of_a_day.0.lease().get();
+    assert_eq!(served(async || copy.client.renew(lease).await).await.unwrap(), 0);
 }
 
 /// Writers ask for the day's ID, take "exists" for a yes, and put records.
@@ -216,8 +217,11 @@ async fn wait_under_a_supervisor() {
     server.arguments.push("--force-new-cluster".to_owned());
     let warning = server.spawn().logged(WAITS).await;
     assert!(warning.contains("in 122s") && warning.contains("--lock-ttl"), "{warning}");
-    for _ in 0..8 {
+    let mut left = 122;
+    // The time waited is stored every 5 s.
+    while left > 115 {
         let message = notification().await;
+        left = message.split(' ').find_map(|word| word.parse().ok()).unwrap();
         assert!(message.starts_with("STATUS=waiting until the holders"), "{message}");
         assert!(message.contains("\nEXTEND_TIMEOUT_USEC=90000000"), "{message}");
     }
@@ -283,9 +287,9 @@ async fn forced_member_waits_again_after_standing_back() {
     forced.spawn().logged("member started").await;
     eventually(async || forced.http("GET /health", "").await.1.contains("both run")).await;
     kill_all(&mut old[1..]).await;
-    // The cause of the wait outlasts the process that has met the rival.
+    // The cause of the wait outlasts the process that has met the contender.
     forced.signal("TERM").await;
     forced.spawn().logged(WAITS).await;
-    let (rival, _) = lock(&session(&native[..1], DAY).await).await.unwrap();
-    assert!(rival.is_valid() && !lost.is_valid());
+    let (contender, _) = lock(&session(&native[..1], DAY).await).await.unwrap();
+    assert!(contender.is_valid() && !lost.is_valid());
 }

@@ -25,23 +25,24 @@ fn authority(parent: Option<&Authority>) -> Authority {
 
 /// A key and its certificate, in PEM.
 fn issue(authority: &Authority, name: &str) -> String {
-    issue_for(authority, name, &[])
+    issue_for(authority, name, &["127.0.0.1", &format!("{name}.test")], &[])
 }
 
-fn issue_for(authority: &Authority, name: &str, usages: &[ExtendedKeyUsagePurpose]) -> String {
-    let identity = certificates::issue(authority, &["127.0.0.1", &format!("{name}.test")], |it| {
+/// The same for these hosts alone.
+fn issue_at(authority: &Authority, hosts: &[&str], usages: &[ExtendedKeyUsagePurpose]) -> String {
+    issue_for(authority, "member", hosts, usages)
+}
+
+fn issue_for(
+    authority: &Authority,
+    name: &str,
+    hosts: &[&str],
+    usages: &[ExtendedKeyUsagePurpose],
+) -> String {
+    let identity = certificates::issue(authority, hosts, |it| {
         it.extended_key_usages = usages.into();
         it.distinguished_name.push(DnType::CommonName, name);
         it.distinguished_name.push(DnType::OrganizationName, "member");
-    });
-    identity.key.serialize_pem() + &identity.certificate.pem()
-}
-
-/// A key and its certificate for these hosts alone.
-fn issue_at(authority: &Authority, hosts: &[&str], usages: &[ExtendedKeyUsagePurpose]) -> String {
-    let identity = certificates::issue(authority, hosts, |it| {
-        it.extended_key_usages = usages.into();
-        it.distinguished_name.push(DnType::CommonName, "caller");
     });
     identity.key.serialize_pem() + &identity.certificate.pem()
 }
@@ -123,11 +124,8 @@ async fn client_certificate_is_no_peer_certificate() {
         let (mut server, peer) = prepare(&root, flags);
         server.spawn().ready().await;
         let back_up = async |usages: &[_]| {
-            write(&server, "caller", &issue_for(&root, "member", usages));
-            let [peers, own] = ["peers", "caller"].map(|name| file(&server, name));
-            let security = Security::Tls(Tls::load(peers, &own, &own).unwrap());
             let backup = file(&server, &format!("backup-{}", usages.len()));
-            Admin::new(&security, "leases", MemberId(0), &peer).backup(backup).await
+            admin(&server, &peer, &issue_at(&root, &["127.0.0.1"], usages)).backup(backup).await
         };
         for usages in [&[][..], &[ClientAuth, ServerAuth]] {
             eventually(async || back_up(usages).await.is_ok()).await;
@@ -277,9 +275,9 @@ async fn joiner_at_a_new_host() {
     servers[2].signal("TERM").await;
     servers.push(cluster.member(4, 4, JOIN));
     servers[3].spawn().logged("member started").await;
-    assert_eq!(servers[0].times_logged(REFUSAL), 0);
     cluster.add(&servers[0], 4).await;
     servers[3].ready().await;
+    assert_eq!(servers[0].times_logged(REFUSAL), 0);
     let operator = issue_at(&cluster.root, &["localhost"], &[]);
     let joiner = admin(&servers[3], &cluster.peers[3], &operator);
     eventually(async || joiner.promote().await.is_ok()).await;
