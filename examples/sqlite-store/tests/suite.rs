@@ -62,7 +62,7 @@ async fn restored_copy_has_one_holder() {
     let started = tokio::time::Instant::now();
     let leases = start(&copy).await;
     assert!(started.elapsed() > ttl.into());
-    let rival = leases.grant(None, ttl).await.unwrap().id;
-    assert!(leases.claim(rival, ["lock"]).await.unwrap() > lost);
+    let contender = leases.grant(None, ttl).await.unwrap().id;
+    assert!(leases.claim(contender, ["lock"]).await.unwrap() > lost);
     assert_eq!(leases.renew(holder).await.unwrap_err().refusal(), Some(Error::LeaseNotFound));
 }

@@ -7,14 +7,14 @@ recover_lock_holders() {
     install_clientv3
     for history in restore host_by_host force salvage; do
         "lose_lock_by_$history" holder
-        take_lock_as_rival
+        take_lock_as_contender
         has_exited holder || fail "two holders after the history $history"
         echo "recovery: one holder after the history $history"
     done
     LOCK_TTL=86400 LESSOR_LOCK_TTL=1s
     for _ in $(seq "${ROUNDS:-1}"); do
         lose_lock_by_restore tireless-holder
-        take_lock_as_rival
+        take_lock_as_contender
         await_exit holder 'lease not found'
         ! grep -q 'renewed after' "$work/holder.log" || fail 'the holder of a lost lock has renewed its lease'
         echo 'recovery: a holder that never gives up ends at its first renew'
@@ -78,11 +78,11 @@ back_up_and_lock() {
     take_lock holder
 }
 
-take_lock_as_rival() {
+take_lock_as_contender() {
     expect saved ctl_at 1 get kept
-    start_holder rival holder
-    take_lock rival
-    (($(printed holder token) < $(printed rival token))) || fail 'the fencing token has not risen'
+    start_holder contender holder
+    take_lock contender
+    (($(printed holder token) < $(printed contender token))) || fail 'the fencing token has not risen'
 }
 
 # start_holder CLIENT COMMAND

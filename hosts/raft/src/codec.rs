@@ -15,7 +15,7 @@ use crate::RaftError;
 use crate::directory::Directory;
 use crate::identity::{Standing, Store, Stores};
 use crate::lineage::Lineage;
-use crate::stake::Stake;
+use crate::rank::Rank;
 
 /// The protocol of this release, and the oldest whose messages it reads.
 pub(crate) const PROTOCOL: u16 = 8;
@@ -40,13 +40,13 @@ pub(crate) struct Card {
     pub(crate) notice: Option<Notice>,
 }
 
-/// The sender's [stakes](crate::storage::stakes::Stakes).
+/// The sender's [ranks](crate::storage::ranks::Ranks).
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Claim {
     /// The member that the message is meant for. Any other may object to the sender, but does not accept it.
     pub(crate) to: u64,
-    pub(crate) own: Stake,
-    pub(crate) without: BTreeMap<u64, Stake>,
+    pub(crate) own: Rank,
+    pub(crate) without: BTreeMap<u64, Rank>,
     /// The members that the sender's group has heard since its last outage.
     pub(crate) outlived: BTreeSet<u64>,
 }

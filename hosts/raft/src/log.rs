@@ -20,8 +20,8 @@ use crate::peer::{Founding, Output, Peer, Tick};
 use crate::storage::disk::Saved;
 use crate::storage::journal_file::JournalFile;
 use crate::storage::origin::Origin;
+use crate::storage::ranks::Ranks;
 use crate::storage::snapshot::{Job, JobResult, Spools};
-use crate::storage::stakes::Stakes;
 use crate::storage::store::Store;
 use crate::storage::waited;
 use crate::{RaftError, Settings, Transport};
@@ -95,7 +95,7 @@ impl<R: Runtime, T: Transport> RaftLog<R, T> {
         let mut founding = Founding::default();
         founding.origin = Origin::load(&database)?;
         founding.lineage = Lineage::load(&database)?;
-        founding.stakes = Stakes::load(&database)?;
+        founding.ranks = Ranks::load(&database)?;
         founding.holders.waited = waited::load(&database)?;
         founding.holders.tick = tick;
         let (store, saved) = Store::open(database, settings.member, journal, settings.seed)?;

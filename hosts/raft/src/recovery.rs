@@ -20,7 +20,7 @@ use crate::storage::disk;
 use crate::storage::files::{FileSystem, SystemFiles};
 use crate::storage::journal_file::{BesideStore, JournalFile};
 use crate::storage::origin::{Origin, hash};
-use crate::storage::stakes::Stakes;
+use crate::storage::ranks::Ranks;
 use crate::transport::platform::unix_micros;
 use crate::{OpenError, RaftError, Settings, peer};
 
@@ -248,10 +248,10 @@ impl Recovery {
     }
 
     /// The members against whose recovery this store's group has something to lose.
-    pub fn stakes_against(&self, path: &Path) -> Result<Vec<MemberId>, OpenError> {
-        let stakes = Stakes::load(&open_existing(&*self.files, path)?.database());
-        let stakes = stakes.map_err(failed(path))?.unwrap_or_default();
-        Ok(stakes.without.into_keys().map(MemberId).collect())
+    pub fn ranks_against(&self, path: &Path) -> Result<Vec<MemberId>, OpenError> {
+        let ranks = Ranks::load(&open_existing(&*self.files, path)?.database());
+        let ranks = ranks.map_err(failed(path))?.unwrap_or_default();
+        Ok(ranks.without.into_keys().map(MemberId).collect())
     }
 
     /// See [`compact`].
@@ -356,8 +356,8 @@ pub(crate) fn claim_unique_index(
     if stored.applied.0 != origin.index {
         return Ok(false);
     }
-    let rank = settings.founders.iter().filter(|id| **id < settings.member).count() as u64;
-    let index = (origin.index + 1).next_multiple_of(founders) + rank;
+    let position = settings.founders.iter().filter(|id| **id < settings.member).count() as u64;
+    let index = (origin.index + 1).next_multiple_of(founders) + position;
     advance(store, &stored, LogIndex(index))?;
     disk::commit(&database, |write| {
         RedbBackend::mark_recovered(write, LogIndex(index))?;

@@ -13,7 +13,7 @@ const VERSION: u8 = 1;
 /// recovered cluster writes it, so the members of any other can upgrade one at a time.
 const RECOVERED: u8 = 2;
 /// Format 3 is the same, but its retired leases take keys after the first takeover. A log that continues format 2 must
-/// go on refusing those, as its members of 0.2.0 have.
+/// go on refusing those, as its members of 0.2.1 have.
 const ATTACHING: u8 = 3;
 
 /// Generated IDs are far from those that clients choose, and exact as JSON numbers.

@@ -1,4 +1,4 @@
-//! A tap on a member's inputs and outputs.
+//! An observer of a member's inputs and outputs.
 
 use core::task::Waker;
 

@@ -51,16 +51,17 @@ impl<T> Summary<'_, T> {
             lines.extend(text.map(|text| format!("  {label}: {text}\n")));
         }
         let shows_schedule = is_full && self.script.derives_start_times();
-        let moments = self.script.describe_moments();
+        let start_times = self.script.describe_start_times();
         let write = self.script.step_writer();
         let mut counts = self.file.steps.iter();
         let steps = Vec::from_iter(self.script.first_rounds());
         for group in steps.chunk_by(|_, next| next.is_copy) {
             let step = group[0];
-            let moment = &moments[&step.position];
+            let start_time = &start_times[&step.position];
             let as_written = || write(step, group.len() > 1);
             if !step.is_fallible() {
-                let line = || format!("  line {}: {} is sent {moment}\n", step.line, as_written());
+                let line =
+                    || format!("  line {}: {} is sent {start_time}\n", step.line, as_written());
                 lines.extend(shows_schedule.then(line));
                 continue;
             }
@@ -69,19 +70,21 @@ impl<T> Summary<'_, T> {
             for count in counts.iter().take(if is_uniform { 1 } else { usize::MAX }) {
                 if all || shows_schedule || count.effective < self.seeds {
                     let text = if is_uniform { &as_written() } else { &count.text };
-                    lines += &self.step(count, text, moment);
+                    lines += &self.step(count, text, start_time);
                 }
             }
         }
         lines
     }
 
-    fn step(&self, count: &StepCount, text: &str, moment: &str) -> String {
+    fn step(&self, count: &StepCount, text: &str, start_time: &str) -> String {
         let StepCount { line, effective, reasons, .. } = count;
         let seeds = self.seeds;
         let reasons =
             String::from_iter(reasons.iter().map(|why| format!("    no effect: {why}\n")));
-        format!("  line {line}: {text} took effect in {effective} of {seeds}, {moment}\n{reasons}")
+        format!(
+            "  line {line}: {text} took effect in {effective} of {seeds}, {start_time}\n{reasons}"
+        )
     }
 
     /// The line of the expectation with this index.

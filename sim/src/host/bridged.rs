@@ -2,11 +2,10 @@
 
 use std::future::{pending, poll_fn};
 use std::task::Poll;
+use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use std::time::Duration;
-
 use lessor::driver::{Bridge, BridgeLog, Log, LogCall, LogError, LogEvent};
 use lessor::{Confirmation, LogIndex, Proposal, Role, StateAt, Term};
 use tokio::sync::mpsc;

@@ -30,7 +30,8 @@ impl Basis {
 
 impl fmt::Display for Basis {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let sources = [("the log", self.log), ("the stores", self.stores), ("the tap", self.tap)];
+        let sources =
+            [("the log", self.log), ("the stores", self.stores), ("the observer", self.tap)];
         let sources: Vec<_> = sources.iter().filter(|(_, is_used)| *is_used).collect();
         f.write_str("from client histories")?;
         let Some(((last, _), others)) = sources.split_last() else { return f.write_str(" alone") };
@@ -48,7 +49,7 @@ mod tests {
         let text = |shown: &[&str]| Basis::new(|id| !shown.contains(&id)).to_string();
         assert_eq!(text(&[]), "from client histories alone");
         assert_eq!(text(&["S5"]), "from client histories and the log");
-        let all = "from client histories, the log, the stores and the tap";
+        let all = "from client histories, the log, the stores and the observer";
         assert_eq!(text(&["S5", "S4b", "S6b"]), all);
     }
 }

@@ -1,5 +1,5 @@
-//! Designs the experiment for a file in the short form: its log, the [moments](super::start_times) of its steps, its length
-//! and its checks. This follows the draw of the file's ranges, so that each seed's times fit its TTLs.
+//! Designs the experiment for a file in the short form: its log, the [start times](super::start_times) of its steps, its
+//! length and its checks. This follows the draw of the file's ranges, so that each seed's times fit its TTLs.
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -27,7 +27,7 @@ impl Script {
             });
             if is_about_clients {
                 notes.extend(self.describe_spared_links());
-                notes.extend(self.describe_fixed_moment());
+                notes.extend(self.describe_fixed_start_time());
                 notes.extend(self.describe_slow_disk().filter(|_| !self.herds.is_empty()));
             }
             if is_about_clients || is_about_handover {
@@ -134,7 +134,7 @@ impl Script {
     }
 
     /// Finds a fault that hits a client at the same point between its renews in every seed.
-    fn describe_fixed_moment(&self) -> Option<String> {
+    fn describe_fixed_start_time(&self) -> Option<String> {
         let highest = self.highest();
         let latest = highest.steps_by_position();
         let is_fixed = |step: &ScriptStep| step.at == latest[&step.position].at;

@@ -77,7 +77,7 @@ impl Script {
         self.ranges.as_ref().map_or(self, |ranges| &ranges.highest)
     }
 
-    /// Whether seeds differ in a duration or in the moment of a step.
+    /// Whether seeds differ in a duration or in the start time of a step.
     pub(crate) fn depends_on_draw(&self) -> bool {
         !self.ranges().is_empty() || self.steps != self.highest().steps
     }

@@ -112,28 +112,28 @@ impl Script {
     }
 
     /// Says when each step begins, over all seeds. The key is its position.
-    pub(crate) fn describe_moments(&self) -> BTreeMap<Option<usize>, String> {
+    pub(crate) fn describe_start_times(&self) -> BTreeMap<Option<usize>, String> {
         let names = self.name_steps();
         let latest = self.highest().steps_by_position();
         let last_rounds = [self, self.highest()]
             .map(|it| BTreeMap::from_iter(it.steps.iter().map(|step| (step.position, step))));
-        let mut moments = BTreeMap::new();
+        let mut start_times = BTreeMap::new();
         let mut previous: Option<&ScriptStep> = None;
         for step in self.steps_by_position().into_values().filter(|step| !step.is_copy) {
             let highest = latest[&step.position];
-            let mut moment = match previous.filter(|_| step.start != Start::Fixed) {
+            let mut start_time = match previous.filter(|_| step.start != Start::Fixed) {
                 None => format!("at {}", between(step.at, highest.at)),
                 Some(it) => describe_wait([step, highest], it, &names[&it.position]),
             };
             let last = last_rounds.each_ref().map(|steps| steps[&step.position]);
             if let more @ 1.. = last[0].round {
                 let wait = describe_wait(last, last[0], "the previous round");
-                moment += &format!("; then {more} more, each {wait}");
+                start_time += &format!("; then {more} more, each {wait}");
             }
-            moments.insert(step.position, moment);
+            start_times.insert(step.position, start_time);
             previous = Some(step);
         }
-        moments
+        start_times
     }
 
     /// Says from what an expectation's time counts, unless that is fixed.
@@ -217,7 +217,7 @@ impl ScriptStep {
     fn default_wait(&self, interval: Option<Duration>, longest: Duration, is_first: bool) -> Range {
         let is_fault = self.action.is_harmful();
         let is_call = !is_fault && (self.action.is_request() || self.action.recipe().is_some());
-        // The clients' renews bunch at their ticks, so the moments of a single interval would miss some phases.
+        // The clients' renews bunch at their ticks, so the start times of a single interval would miss some phases.
         let long = interval.filter(|_| !is_call).map(|interval| 4 * interval);
         let most = long.unwrap_or(PAUSE).min(longest);
         let least = match long {

@@ -130,7 +130,7 @@ fn write_omits_defaults() {
 }
 
 #[test]
-fn story_keeps_empty_lines() {
+fn description_keeps_empty_lines() {
     for story in ["", "A\n\nB", "A\n", "\nA", "\n"] {
         let scenario = scenario("schema = 1\nduration = \"9s\"\n");
         let told = Script { story: story.to_owned(), ..scenario };

@@ -86,9 +86,9 @@ impl Runner {
         Ok(None)
     }
 
-    /// For an application, shrinks only the faults and the knobs. The cluster stays as the test defines it, and so does the fault-free end
-    /// of the run, without which a `finally` condition would fail even after the fix. Also returns whether shrinking
-    /// finished in time.
+    /// For an application, shrinks only the faults and the knobs. The cluster stays as the test defines it, and so
+    /// does the fault-free end of the run, without which a `finally` condition would fail even after the fix. Also returns
+    /// whether shrinking finished in time.
     pub(super) fn shrink(
         &self,
         original: &Script,

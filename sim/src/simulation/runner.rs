@@ -107,7 +107,7 @@ impl Runner {
         let has_seeds = !self.invocation.seeds.is_empty();
         if let Some(at) = self.invocation.breakpoint.take() {
             if has_seeds {
-                self.calibration()?;
+                self.calibrate()?;
             }
             let scenario = match self.invocation.seeds.clone().next() {
                 Some(seed) => self.scenario(seed),
@@ -118,7 +118,7 @@ impl Runner {
         let mut failures = self.replay_files()?;
         let mut failed_baseline = None;
         if has_seeds && (failures.is_empty() || self.keeps_going) {
-            self.calibration()?;
+            self.calibrate()?;
             self.check_fault_length();
             // The conditions of a test with a script may rely on its steps.
             failed_baseline = self.judge_baseline(&mut failures)?.filter(|_| script.is_none());
@@ -220,7 +220,7 @@ impl Runner {
 
     /// Runs the calibration, which finds the windows that the application reaches and how long its runs must be. The
     /// calibration's verdict is ignored.
-    pub(super) fn calibration(&mut self) -> Result<(), Failure> {
+    pub(super) fn calibrate(&mut self) -> Result<(), Failure> {
         if !matches!(self.mode, Mode::Application) || self.calibrated.is_some() {
             return Ok(());
         }

@@ -109,7 +109,7 @@ impl Question {
 impl Runner {
     pub(super) fn ask(&mut self, file: &Script, invariants: Vec<Invariant>) -> Result<(), Failure> {
         if file.has_defaults() {
-            self.calibration()?;
+            self.calibrate()?;
         }
         let fingerprint = file.fingerprint();
         let name = &file.name;

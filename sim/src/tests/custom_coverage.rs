@@ -85,7 +85,7 @@ fn untapped_host_raises_no_false_alarm() {
         let script = Script::from_toml("own.toml", &format!("host = 'own'\n{text}")).unwrap();
         let mut report = testbed.replay(&script);
         // An expectation on a store is reported as unchecked, and not as missed.
-        report.without_effect.retain(|line| !line.contains("only the tap shows a member's store"));
+        report.without_effect.retain(|line| !line.contains("`Seat::tap` shows a member's store"));
         assert!(report.unmet.is_empty(), "{:?}", report.unmet);
         assert_eq!((report.violations, report.without_effect), (vec![], vec![]), "{text}");
     }

@@ -64,7 +64,7 @@ fn mutated_scenarios_load() {
 }
 
 #[test]
-fn story_with_control_characters_loads() {
+fn description_with_control_characters_loads() {
     let scenario = Script { story: "key a\0b".to_owned(), ..generated(0, "modelled") };
     assert_eq!(reload(&scenario).story, "key a\u{fffd}b");
 }

@@ -16,8 +16,7 @@ use crate::scenario::{Ending, Fault, Instruction, Origin};
 
 /// How often the world looks for the first primary.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-pub(super) const ROLES_NEED_TAP: &str =
-    "roles need the tap, the testbed's log or `Seat::report_role`; name the member by its number";
+pub(super) const ROLES_NEED_TAP: &str = "roles need `Seat::tap`, the testbed's log or `Seat::report_role`; name the member by its number";
 
 impl World {
     pub(super) fn shows_roles(&self) -> bool {

@@ -165,8 +165,8 @@ impl World {
     pub(super) fn over_at(&self, number: usize) -> Option<Duration> {
         let step = &self.scenario.steps[number];
         let ends_by_itself = step.downtime.is_none() && !step.action.is_request();
-        let struck = self.took_effect_at(number).filter(|_| ends_by_itself);
-        self.steps.end(number).or(struck.map(|struck| struck + step.time_to_end()))
+        let start = self.took_effect_at(number).filter(|_| ends_by_itself);
+        self.steps.end(number).or(start.map(|start| start + step.time_to_end()))
     }
 
     /// The moment at which the scheduler goes on without a step, once that has come.

@@ -69,7 +69,7 @@ fn scenarios_pass_and_match_snapshots() {
 }
 
 #[test]
-fn no_orphan_snapshot_or_missing_story() {
+fn no_orphan_snapshot_or_missing_description() {
     let names: BTreeSet<_> = scenarios().iter().map(|path| name(path)).collect();
     let snapshots = root().join("snapshots").read_dir().expect("the directory exists");
     let snapshots: BTreeSet<_> = snapshots

@@ -71,7 +71,7 @@ impl Peer {
 
     pub(super) fn update_standing(&mut self) {
         if self.standing() < Standing::Electing && !self.is_vouched_for() {
-            self.stakes.handle_outage();
+            self.ranks.handle_outage();
         }
         let is_durable = |(_, batch): &mut (Store, u64)| self.persistence.is_durable(*batch);
         if let Some((store, _)) = self.admission.overtaking.take_if(is_durable) {
@@ -130,7 +130,7 @@ impl Peer {
             self.announce_stores();
         }
         self.contacts.handle_accepted(from.0, self.now + self.election_timeout());
-        self.stake_presence(from.0);
+        self.note_presence(from.0);
         let Some(card) = &envelope.card else { return };
         if let Some(claim) = &envelope.claim {
             self.merge_claim(card.standing, claim);

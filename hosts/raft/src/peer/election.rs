@@ -34,7 +34,7 @@ impl ElectionTimer {
     /// Advances the timer of a member that does not lead. `fsync` is how long its last save took.
     pub(super) fn handle_tick(&mut self, node: &mut Node, fsync: Tick, may_campaign: bool) {
         let voters = &node.store().voters.members.voters;
-        let rank = voters.iter().filter(|id| **id < node.raft.id).count() as Tick;
+        let position = voters.iter().filter(|id| **id < node.raft.id).count() as Tick;
         let raft = &mut node.raft;
         let shortest = raft.election_timeout() as Tick;
         raft.election_elapsed = raft.election_elapsed.saturating_add(1);
@@ -61,7 +61,7 @@ impl ElectionTimer {
                 shortest
             };
             let delay =
-                if is_first_retry { 3 * rank } else { self.random.next_u64() % least.max(2) };
+                if is_first_retry { 3 * position } else { self.random.next_u64() % least.max(2) };
             (least + delay, state)
         });
         if (raft.election_elapsed as Tick) < timeout {

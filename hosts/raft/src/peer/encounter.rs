@@ -3,12 +3,12 @@
 use lessor::MemberId;
 use raft::INVALID_ID;
 
-use super::stakes::stake_without;
+use super::ranks::rank_without;
 use super::verdict::{Encounter, Relation, Side, Verdict, decide};
 use super::{Output, Peer, Tick};
 use crate::codec::{self, Card, Envelope, Notice};
 use crate::identity::{Mismatch, Standing};
-use crate::stake::Stake;
+use crate::rank::Rank;
 use crate::{RaftError, is_replacement_id};
 
 /// How long a member yields before it stops, in election timeouts. A follower takes up to two to notice that its leader
@@ -60,17 +60,17 @@ impl Peer {
         };
         let relation = self.relation(envelope, card, mismatch);
         if let Some(relation) = relation {
-            let stake = self.stake_of(envelope, relation);
-            let mut encounter = self.encounter(relation, Side { standing: card.standing, stake });
+            let rank = self.rank_of(envelope, relation);
+            let mut encounter = self.encounter(relation, Side { standing: card.standing, rank });
             encounter.is_dialled = self.is_dialled(from, envelope, card, mismatch);
             if relation != Relation::Newer {
                 encounter.is_contested = self.is_expected(envelope, encounter);
             } else if let Some(voter) = self.displaced_voter(from, envelope) {
                 encounter.is_contested = true;
-                encounter.own.stake = self.stakes.without(voter);
+                encounter.own.rank = self.ranks.without(voter);
                 // The verdict on a group with writes must be the same after a restart.
-                if stake > Stake::Nothing {
-                    self.raise_stake_without(voter, encounter.own.stake);
+                if rank > Rank::Nothing {
+                    self.raise_rank_without(voter, encounter.own.rank);
                 }
             }
             self.meet(from, encounter)?;
@@ -90,15 +90,15 @@ impl Peer {
 
     /// An encounter with a process that this member has not dialled, and that contests nothing.
     fn encounter(&self, relation: Relation, other: Side) -> Encounter {
-        let stake = self.stakes.own();
-        let standing = if stake == Stake::Nothing && self.founding.origin.is_none() {
+        let rank = self.ranks.own();
+        let standing = if rank == Rank::Nothing && self.founding.origin.is_none() {
             Standing::Empty
         } else if relation != Relation::Own && self.is_vouched_for() {
             Standing::Electing
         } else {
             self.standing()
         };
-        let own = Side { standing, stake };
+        let own = Side { standing, rank };
         Encounter { own, other, relation, is_dialled: false, is_contested: false }
     }
 
@@ -106,8 +106,8 @@ impl Peer {
     fn meet(&mut self, from: MemberId, encounter: Encounter) -> Result<(), RaftError> {
         let verdict = decide(encounter);
         let mut warning = warning(encounter);
-        let Side { standing, stake } = encounter.other;
-        let may_have_locks = standing >= Standing::Electing || stake > Stake::Nothing;
+        let Side { standing, rank } = encounter.other;
+        let may_have_locks = standing >= Standing::Electing || rank > Rank::Nothing;
         if may_have_locks && matches!(verdict, Verdict::Wait | Verdict::Yield) {
             self.restart_holder_wait();
         }
@@ -165,12 +165,12 @@ impl Peer {
         self.now - since >= YIELD_TIMEOUTS * self.election_timeout()
     }
 
-    /// The stake of the sender's group. That of an older one depends on the member whose place this one has taken.
-    fn stake_of(&self, envelope: &Envelope, relation: Relation) -> Stake {
-        let Some(claim) = &envelope.claim else { return Stake::Nothing };
+    /// The rank of the sender's group. That of an older one depends on the member whose place this one has taken.
+    fn rank_of(&self, envelope: &Envelope, relation: Relation) -> Rank {
+        let Some(claim) = &envelope.claim else { return Rank::Nothing };
         if relation == Relation::Older {
             let displaced = self.listed_here(envelope).unwrap_or(claim.to);
-            stake_without(displaced, &claim.outlived, &claim.without)
+            rank_without(displaced, &claim.outlived, &claim.without)
         } else {
             claim.own
         }
@@ -293,7 +293,7 @@ fn warning(encounter: Encounter) -> &'static str {
 
 /// What the operator must decide, when this member waits for a related group.
 fn choices(Encounter { own, relation, .. }: Encounter) -> &'static str {
-    if relation == Relation::Older && own.stake == Stake::Nothing {
+    if relation == Relation::Older && own.rank == Rank::Nothing {
         "not serving, because the group from before this member's recovery runs. Going on with the recovery at all its members \
         loses the writes that only they have; replacing this member loses what only its store has"
     } else if relation == Relation::Older {

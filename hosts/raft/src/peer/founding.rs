@@ -11,7 +11,7 @@ use super::bootstrap::INITIAL_BASE;
 use super::holder_wait::HolderWait;
 use crate::lineage::Lineage;
 use crate::storage::origin::Origin;
-use crate::storage::stakes::Stakes;
+use crate::storage::ranks::Ranks;
 
 /// How a member's group begins.
 #[derive(Default)]
@@ -20,8 +20,8 @@ pub(crate) struct Founding {
     pub(crate) lineage: Lineage,
     /// See [`Config::members`](crate::Config::members). Empty on a transport of the user's own.
     pub(crate) addresses: BTreeMap<MemberId, String>,
-    /// The stakes as they were read from the store.
-    pub(crate) stakes: Option<Stakes>,
+    /// The ranks as they were read from the store.
+    pub(crate) ranks: Option<Ranks>,
     /// See [`Config::is_upkeep`](crate::Config::is_upkeep).
     pub(crate) is_upkeep: Option<fn(&Command) -> bool>,
     /// See [`Config::recovery_tag`](crate::Config::recovery_tag).

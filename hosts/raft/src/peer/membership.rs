@@ -203,7 +203,7 @@ impl Peer {
             &self.outbox.stores,
             &gossip,
             &self.card(notice),
-            &self.stakes.claim(to),
+            &self.ranks.claim(to),
         )
     }
 

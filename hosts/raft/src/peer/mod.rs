@@ -20,11 +20,11 @@ use self::leadership::{Leader, RoleTracker};
 use self::outbox::Outbox;
 pub(crate) use self::outbox::Output;
 use self::persistence::{Deferred, Persistence};
+use self::ranks::RankTracker;
 use self::replication::{matched, visible_commit};
 pub use self::saved_log::SavedLog;
 use self::snapshot_receiver::SnapshotReceiver;
 use self::snapshot_sender::SnapshotSender;
-use self::stakes::StakeTracker;
 use crate::codec::{self, Chunk, Control, Envelope};
 use crate::directory::Directory;
 use crate::knobs;
@@ -46,11 +46,11 @@ mod leadership;
 mod membership;
 mod outbox;
 mod persistence;
+mod ranks;
 mod replication;
 mod saved_log;
 mod snapshot_receiver;
 mod snapshot_sender;
-mod stakes;
 #[cfg(test)]
 mod tests;
 mod verdict;
@@ -80,7 +80,7 @@ pub(crate) struct Peer {
     outbox: Outbox,
     contacts: Contacts,
     admission: Admission,
-    stakes: StakeTracker,
+    ranks: RankTracker,
     next_gossip: Tick,
     directory: Directory,
     /// The batch with the current configuration.
@@ -113,7 +113,7 @@ impl Peer {
         let mut saved =
             saved.map_or_else(|| bootstrap(&settings, &founding, applied, &mut batch), Ok)?;
         let first_event = reconcile(&mut saved, applied, &mut batch)?;
-        let mut stakes = stakes::at_start(&founding, &saved);
+        let mut ranks = ranks::at_start(&founding, &saved);
         let Saved { base, entries, mut hard_state, voters, mut stores, directory, .. } = saved;
         let last = base.0 + entries.len() as u64;
         if applied.0 > last {
@@ -121,10 +121,10 @@ impl Peer {
         }
         let mut random = ChaCha8Rng::seed_from_u64(settings.seed);
         stores.has_entries = last > INITIAL_BASE.0;
-        stakes.start = random.next_u32();
-        stores.open(settings.member.0, stakes.start);
+        ranks.start = random.next_u32();
+        stores.open(settings.member.0, ranks.start);
         batch.stores = Some(stores.clone());
-        batch.stakes = Some(stakes.clone());
+        batch.ranks = Some(ranks.clone());
         hard_state.commit = hard_state.commit.max(applied.0).max(base.0).max(voters.at);
         let config = raft::Config {
             id: settings.member.0,
@@ -161,7 +161,7 @@ impl Peer {
             outbox: Outbox::new(stores),
             contacts: Contacts::default(),
             admission: Admission::default(),
-            stakes: StakeTracker::new(stakes),
+            ranks: RankTracker::new(ranks),
             next_gossip: 0,
             directory: directory.clone(),
             voters_batch: 0,
@@ -377,7 +377,7 @@ impl Peer {
     pub(crate) fn propose(&mut self, proposal: &Proposal) {
         if let Some(leader) = self.leader.as_mut().filter(|leader| leader.term == proposal.term.0) {
             leader.propose(codec::to_postcard(proposal));
-            self.stake_command(&proposal.command);
+            self.note_command(&proposal.command);
         }
     }
 
@@ -581,7 +581,7 @@ impl Peer {
             self.node.mut_store().restore(snapshot);
             self.persistence.write().restore(snapshot);
             self.persistence.defer().restored = Some(snapshot.index);
-            self.stake_entries(&[]);
+            self.note_entries(&[]);
         }
         let entries = ready.take_entries();
         if entries.iter().any(|entry| entry.entry_type != EntryType::EntryNormal) {
@@ -589,7 +589,7 @@ impl Peer {
             self.persistence.write().hard_state = Some(self.node.raft.hard_state());
         }
         if !entries.is_empty() {
-            self.stake_entries(&entries);
+            self.note_entries(&entries);
             self.node.mut_store().append(&entries);
             self.persistence.write().append(entries);
         }

@@ -1,7 +1,7 @@
 //! What a member does about a process that it has refused. docs/internals/raft.md has the same table, under "Who meets whom".
 
 use crate::identity::Standing;
-use crate::stake::Stake;
+use crate::rank::Rank;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Encounter {
@@ -28,8 +28,8 @@ impl Encounter {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Side {
     pub(super) standing: Standing,
-    /// For the older of two related groups, this is its stake against the newer one.
-    pub(super) stake: Stake,
+    /// For the older of two related groups, this is its rank against the newer one.
+    pub(super) rank: Rank,
 }
 
 /// How the other process's group relates to this member.
@@ -60,13 +60,13 @@ pub(super) enum Verdict {
 }
 
 pub(super) fn decide(encounter: Encounter) -> Verdict {
+    use Rank::{Chosen, Writes};
     use Relation::{Newer, Older, Own, Unrelated};
-    use Stake::{Chosen, Writes};
     use Standing::{Electing, Empty, Founding, Serving};
     let Encounter { own, other, relation, is_dialled, is_contested } = encounter;
     let serves = own.standing >= Electing;
-    let has_no_stake = own.stake == Stake::Nothing;
-    let stakes = (own.stake, other.stake);
+    let is_unranked = own.rank == Rank::Nothing;
+    let ranks = (own.rank, other.rank);
     match (own.standing, relation, other.standing) {
         (Empty, Unrelated, Empty) if is_dialled => Verdict::Count,
         (Empty, _, _) if is_dialled || is_contested => Verdict::Stop,
@@ -74,32 +74,31 @@ pub(super) fn decide(encounter: Encounter) -> Verdict {
         (_, Own, _) | (Founding, _, Founding) if is_dialled => Verdict::Count,
         _ if !is_contested => Verdict::Warn,
         // A founder cannot serve without the others, so it needs no bar.
-        (_, Older, Serving) if has_no_stake && own.standing != Founding => Verdict::Yield,
+        (_, Older, Serving) if is_unranked && own.standing != Founding => Verdict::Yield,
         (_, Older, Electing | Serving) if !serves => Verdict::Wait,
-        (_, Newer, _) if other.stake > own.stake => Verdict::Yield,
+        (_, Newer, _) if other.rank > own.rank => Verdict::Yield,
         (_, Newer, Founding) => Verdict::Warn,
-        (_, Newer, _) if !serves && has_no_stake => Verdict::Yield,
+        (_, Newer, _) if !serves && is_unranked => Verdict::Yield,
         (_, Newer, _) if !serves => Verdict::Wait,
         // Both serve. A recovery is the operator's choice, so it wins a tie, unless the old group was chosen too.
         // A loser that only waited would take over when the winner reboots.
-        (_, Older, Electing | Serving) if stakes == (Writes, Chosen) => Verdict::Yield,
-        (_, Newer, Electing | Serving) if stakes == (Writes, Writes) => Verdict::Yield,
+        (_, Older, Electing | Serving) if ranks == (Writes, Chosen) => Verdict::Yield,
+        (_, Newer, Electing | Serving) if ranks == (Writes, Writes) => Verdict::Yield,
         _ => Verdict::Warn,
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use super::Rank::*;
     use super::Relation::*;
-    use super::Stake::*;
     use super::Standing::*;
     use super::*;
 
     /// Every state of a member that has data.
     fn sides() -> impl Iterator<Item = Side> {
-        let with_stakes =
-            |standing| [Nothing, Writes, Chosen].map(|stake| Side { standing, stake });
-        [Founding, Starting, Leaderless, Electing, Serving].into_iter().flat_map(with_stakes)
+        let with_ranks = |standing| [Nothing, Writes, Chosen].map(|rank| Side { standing, rank });
+        [Founding, Starting, Leaderless, Electing, Serving].into_iter().flat_map(with_ranks)
     }
 
     fn pairs() -> impl Iterator<Item = (Side, Side)> {
@@ -120,13 +119,13 @@ mod tests {
     }
 
     #[test]
-    fn writes_stop_only_for_a_higher_stake_unless_both_serve() {
+    fn writes_stop_only_for_a_higher_rank_unless_both_serve() {
         let one_is_down =
             pairs().filter(|(own, other)| own.standing.min(other.standing) < Electing);
-        for (own, other) in one_is_down.filter(|(own, _)| own.stake > Nothing) {
+        for (own, other) in one_is_down.filter(|(own, _)| own.rank > Nothing) {
             assert_ne!(verdict(own, Older, other, true), Verdict::Yield);
             let yields = verdict(own, Newer, other, true) == Verdict::Yield;
-            assert!(!yields || other.stake > own.stake, "{own:?} yields to {other:?}");
+            assert!(!yields || other.rank > own.rank, "{own:?} yields to {other:?}");
         }
     }
 
@@ -147,7 +146,7 @@ mod tests {
         {
             let verdicts = [verdict(old, Newer, new, true), verdict(new, Older, old, true)];
             let going_on = verdicts.iter().filter(|it| **it == Verdict::Warn).count();
-            let expected = if [old.stake, new.stake] == [Chosen; 2] { 2 } else { 1 };
+            let expected = if [old.rank, new.rank] == [Chosen; 2] { 2 } else { 1 };
             assert_eq!(going_on, expected, "{old:?} and {new:?}");
             assert!(!verdicts.contains(&Verdict::Wait), "{old:?} and {new:?}");
         }

@@ -29,7 +29,7 @@ use redb::{
 use super::journal::{self, Label, ReadError};
 use super::journal_file::JournalFile;
 use super::origin::Origin;
-use super::stakes::Stakes;
+use super::ranks::Ranks;
 use super::waited;
 use crate::RaftError;
 use crate::bar::{Bar, BarCause};
@@ -75,7 +75,7 @@ pub(crate) struct Batch {
     pub(crate) stores: Option<Stores>,
     pub(crate) directory: Option<Directory>,
     pub(crate) lineage: Option<Lineage>,
-    pub(crate) stakes: Option<Stakes>,
+    pub(crate) ranks: Option<Ranks>,
     /// The time waited for lock holders. `Some(None)` ends the wait.
     pub(crate) waited: Option<Option<Duration>>,
     /// Compacts all entries up to this one.
@@ -135,7 +135,7 @@ impl Batch {
             stores: None,
             directory: None,
             lineage: None,
-            stakes: None,
+            ranks: None,
             waited: None,
             is_optional: _,
             base: None,
@@ -198,7 +198,7 @@ pub(crate) fn lift_bar(database: &Database, was_rehearsal: bool) -> Result<bool,
     stores.outdate_copies(member);
     let others = stores.by_member.keys().copied().filter(|other| *other != member);
     let own = stores.by_member.get(&member).copied().unwrap_or_default();
-    let stakes = Stakes::resumed(own, others);
+    let ranks = Ranks::resumed(own, others);
     commit(database, |write| {
         let mut meta = write.open_table(META)?;
         meta.remove("refused")?;
@@ -208,7 +208,7 @@ pub(crate) fn lift_bar(database: &Database, was_rehearsal: bool) -> Result<bool,
         if matches!(bar.cause, BarCause::StillServing | BarCause::Superseded | BarCause::Diverged) {
             waited::save(write, Some(Duration::ZERO))?;
         }
-        stakes.save(write)
+        ranks.save(write)
     })?;
     Ok(true)
 }
@@ -223,7 +223,7 @@ pub(crate) fn save(
     commit(database, |write| {
         write_meta(write, member, batch, journal)?;
         batch.lineage.iter().try_for_each(|lineage| lineage.save(write))?;
-        batch.stakes.iter().try_for_each(|stakes| stakes.save(write))?;
+        batch.ranks.iter().try_for_each(|ranks| ranks.save(write))?;
         batch.waited.iter().try_for_each(|time| waited::save(write, *time))?;
         write_entries(write, batch)
     })

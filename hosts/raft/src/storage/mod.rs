@@ -12,10 +12,10 @@ mod lineage;
 #[cfg(test)]
 pub(crate) mod model;
 pub(crate) mod origin;
+pub(crate) mod ranks;
 mod row;
 pub(crate) mod snapshot;
 pub(crate) mod spool;
-pub(crate) mod stakes;
 pub(crate) mod store;
 #[cfg(test)]
 mod tests;

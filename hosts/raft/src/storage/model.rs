@@ -4,7 +4,7 @@ use lessor::MemberId;
 use raft::eraftpb::{Entry, HardState, SnapshotMetadata};
 
 use super::disk::{Batch, Saved, Voters};
-use super::stakes::Stakes;
+use super::ranks::Ranks;
 use crate::directory::Directory;
 use crate::identity::Stores;
 use crate::lineage::Lineage;
@@ -20,7 +20,7 @@ pub(crate) struct Model {
     pub(crate) directory: Directory,
     pub(crate) installing: Option<SnapshotMetadata>,
     pub(crate) lineage: Lineage,
-    pub(crate) stakes: Option<Stakes>,
+    pub(crate) ranks: Option<Ranks>,
     pub(crate) waited: Option<std::time::Duration>,
 }
 
@@ -37,7 +37,7 @@ impl Model {
         replace(&mut self.installing, batch.installing.as_ref());
         replace(&mut self.lineage, batch.lineage.as_ref());
         self.stores = batch.stores.clone().or(self.stores.take());
-        self.stakes = batch.stakes.clone().or(self.stakes.take());
+        self.ranks = batch.ranks.clone().or(self.ranks.take());
         self.waited = batch.waited.unwrap_or(self.waited);
     }
 
@@ -81,7 +81,7 @@ impl From<Saved> for Model {
             directory,
             installing,
             lineage: Lineage::default(),
-            stakes: None,
+            ranks: None,
             waited: None,
         }
     }

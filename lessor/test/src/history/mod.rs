@@ -1,4 +1,4 @@
-//! The history of the clients' requests and responses. It needs neither a log nor a tap, so every host has one.
+//! The history of the clients' requests and responses. It needs neither a log nor an observer, so every host has one.
 //!
 //! A request takes effect at one instant between its send and its response; without a definite
 //! response, at any later time or never. The history keeps each lease's and item's writes, and what

@@ -26,12 +26,12 @@ fn failover_extends_lease() {
 fn claim_needs_free_item() {
     let mut lessor = ManualLessor::new();
     let holder = LeaseId::new(1).unwrap();
-    let rival = LeaseId::new(2).unwrap();
+    let contender = LeaseId::new(2).unwrap();
     lessor.grant(holder, SECOND).unwrap();
-    lessor.grant(rival, SECOND).unwrap();
+    lessor.grant(contender, SECOND).unwrap();
     lessor.claim(holder, ["a"]).unwrap();
-    assert_eq!(lessor.claim(rival, ["a"]), Err(Error::ItemHeld(holder)));
+    assert_eq!(lessor.claim(contender, ["a"]), Err(Error::ItemHeld(holder)));
     lessor.detach(holder, ["a"]).unwrap();
-    lessor.claim(rival, ["a"]).unwrap();
-    assert_eq!(lessor.lessor().lease_of(&Item::from("a")), Some(rival));
+    lessor.claim(contender, ["a"]).unwrap();
+    assert_eq!(lessor.lessor().lease_of(&Item::from("a")), Some(contender));
 }

@@ -205,7 +205,7 @@ fn log(count: u64) -> u64 {
     u64::from(u64::BITS - count.leading_zeros())
 }
 
-/// Returns `path` relative to the page's directory, or as an absolute path if `page` is absolute or contains `..`.
+/// Returns `path` relative to the page's directory.
 fn from(page: &Path, path: &Path) -> PathBuf {
     let mut directory = resolved(page);
     directory.pop();

@@ -127,7 +127,9 @@ impl World {
     /// Says what a custom host lacks to show a condition.
     fn why_unobservable(&self, condition: &Condition) -> Option<&'static str> {
         if condition.reads_store() && !self.parts().follows_members() {
-            Some("only the tap shows a member's store; use a request with an `answer`")
+            Some(
+                "only the observer `Seat::tap` shows a member's store; use a request with an `answer`",
+            )
         } else if matches!(condition, Condition::Key(..))
             && !(self.scenario.offers(&[Need::HostData]) && self.parts().uses_store())
         {

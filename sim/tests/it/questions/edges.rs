@@ -94,7 +94,7 @@ fn unfinished_outage_is_vacuous() {
 }
 
 #[test]
-fn lock_without_a_rival_is_vacuous() {
+fn lock_without_a_contender_is_vacuous() {
     let text = contest("", "{ from = '3s', to = '19s', lock = 'x', holders_at_most = 1 }");
     assert!(!sim("run", &text, 0).contains("note:"));
     assert!(sim("run", &edited(&text, "'1h'", "'0s'"), 6).contains("no more than 0 clients held"));

@@ -11,14 +11,14 @@ mod campaigns;
 mod clients;
 mod defaults;
 mod edges;
-mod moments;
 mod negation;
 mod notes;
 mod plain;
 mod properties;
 mod ranges;
 mod relevance;
-mod stories;
+mod start_times;
+mod step_scheduler;
 mod traces;
 mod vacuity;
 

@@ -34,7 +34,7 @@ fn network_spares_clients() {
 }
 
 #[test]
-fn fixed_moment() {
+fn fixed_start_time() {
     let edits = [("'9s'", "'8s..9s'"), ("client = 'etcd'", "renew_every = '2s', over = '2s'")];
     assert_note(
         "step = [{ at = '9s', kill = { member = 2, for = '1s' } }]",
@@ -44,7 +44,7 @@ fn fixed_moment() {
 }
 
 #[test]
-fn fixed_moment_for_a_lock() {
+fn fixed_start_time_for_a_lock() {
     let text = short(
         "step = [{ recipe = { op = 'campaign' } }, { recipe = { client = 'app-2', op = 'campaign' } },\n\
          { at = '+8s', client = { client = 'app-1', action = 'kill' } }]\nexpect = [{ lock = 'x', holder = 'app-2' }]",

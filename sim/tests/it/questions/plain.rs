@@ -6,7 +6,7 @@ use super::{clean, findings, replay, short};
 
 const GRANT: &str = "{ grant = { lease = 7, ttl = '10s' } }";
 const ATTACH: &str = "{ attach = { lease = 7, items = ['a', 'b'] } }";
-const RIVAL: &str = "{ grant = { lease = 8, ttl = '10s' } }";
+const OTHER: &str = "{ grant = { lease = 8, ttl = '10s' } }";
 const REVOKE: &str = "{ revoke = { lease = 7 } }";
 const OUTAGE: &str = "{ crash = { member = 'all', for = '15s' } }";
 const FAILOVER: &str = "{ crash = { member = 'leader' } }";
@@ -42,18 +42,18 @@ questions! {
     grant_creates_a_lease: [GRANT], "EXPECT", ["leases = 1", "leases = 2"];
     id_cannot_be_granted_twice: [GRANT, "{ grant = { lease = 7, ttl = '5s', answer = '?' } }"], "", ["exists", "ok"];
     lease_expires_with_its_keys: [GRANT, ATTACH], "EXPECT", ["item = 'a', holder = 'none', eventually = true", "within = '12s', item = 'a', holder = 7"];
-    revoke_deletes_the_keys: [GRANT, RIVAL, ATTACH, REVOKE, "{ lease-of = { item = 'b', answer = '?' } }"], "", ["not-found", "ok"];
-    revoke_spares_other_leases: [GRANT, RIVAL, REVOKE], "EXPECT", ["lease = 8, present = true", "lease = 7, present = true"];
+    revoke_deletes_the_keys: [GRANT, OTHER, ATTACH, REVOKE, "{ lease-of = { item = 'b', answer = '?' } }"], "", ["not-found", "ok"];
+    revoke_spares_other_leases: [GRANT, OTHER, REVOKE], "EXPECT", ["lease = 8, present = true", "lease = 7, present = true"];
     revoked_lease_cannot_be_renewed: [GRANT, REVOKE, "{ renew = { lease = 7, answer = '?' } }"], "", ["not-found", "ok"];
-    renew_restarts_the_ttl: [GRANT, ATTACH, RIVAL, "{ renew = { lease = 7 } }"], "EXPECT",
+    renew_restarts_the_ttl: [GRANT, ATTACH, OTHER, "{ renew = { lease = 7 } }"], "EXPECT",
         ["lease = 7, remaining_at_least = '8s'", "lease = 7, remaining_at_most = '7s'"];
     detach_keeps_the_other_key: [GRANT, ATTACH, "{ detach = { lease = 7, items = ['a'] } }"], "EXPECT",
         ["lease = 7, items = ['b']", "lease = 7, items = ['a', 'b']"];
-    key_switches_its_lease: [GRANT, RIVAL, ATTACH, "{ attach = { lease = 8, items = ['a'] } }", REVOKE], "EXPECT",
+    key_switches_its_lease: [GRANT, OTHER, ATTACH, "{ attach = { lease = 8, items = ['a'] } }", REVOKE], "EXPECT",
         ["item = 'a', holder = 8", "item = 'a', holder = 7"];
     ttl_has_a_maximum: ["{ grant = { lease = 7, ttl = '200000d', answer = '?' } }"], "duration = '9s'", ["too-large", "exists"];
     lease_survives_a_failover: [GRANT, ATTACH, FAILOVER], "EXPECT", ["item = 'a', holder = 7", "lease = 7, items = []"];
-    promotion_restarts_the_ttl: [GRANT, ATTACH, RIVAL, FAILOVER], "EXPECT",
+    promotion_restarts_the_ttl: [GRANT, ATTACH, OTHER, FAILOVER], "EXPECT",
         ["lease = 7, remaining_at_least = '9s'", "lease = 7, remaining_at_most = '8s'"];
     new_primary_renews: [GRANT, FAILOVER, "{ renew = { lease = 7, answer = '?' } }"], "", ["ok", "not-found"];
     new_primary_expires: [GRANT, FAILOVER], "EXPECT", ["leases = 0, eventually = true", "within = '20s', lease = 7, present = true"];
@@ -69,8 +69,8 @@ questions! {
     lease_is_present_after_a_failover: [GRANT, FAILOVER], "EXPECT", ["lease = 7, present = true", "lease = 7, present = false"];
     lease_is_gone_eventually: [GRANT, FAILOVER], "EXPECT",
         ["lease = 7, present = false, eventually = true", "lease = 7, present = true, eventually = true"];
-    revoke_ends_only_its_lease: [GRANT, RIVAL, REVOKE], "EXPECT", ["lease = 7, present = false", "lease = 8, present = false"];
-    revoke_leaves_one_lease: [GRANT, RIVAL, REVOKE, OUTAGE], "EXPECT", ["leases = 1", "leases = 0"];
+    revoke_ends_only_its_lease: [GRANT, OTHER, REVOKE], "EXPECT", ["lease = 7, present = false", "lease = 8, present = false"];
+    revoke_leaves_one_lease: [GRANT, OTHER, REVOKE, OUTAGE], "EXPECT", ["leases = 1", "leases = 0"];
     revoke_deletes_the_host_key: [GRANT, ATTACH, REVOKE], "EXPECT", ["key = 'a', present = false", "key = 'a', present = true"];
     host_key_survives_an_outage: [GRANT, ATTACH, OUTAGE], "EXPECT", ["key = 'a', present = true", "key = 'a', present = false"];
     expiry_deletes_the_host_key: [GRANT, ATTACH], "EXPECT",
@@ -81,7 +81,7 @@ questions! {
         ["key = 'k', present = false", "key = 'k', present = true"];
     detached_item_has_no_holder: [GRANT, ATTACH, "{ detach = { lease = 7, items = ['a'] } }"], "EXPECT",
         ["item = 'a', holder = 'none'", "item = 'b', holder = 'none'"];
-    held_item_cannot_be_claimed: [GRANT, RIVAL, ATTACH, "{ claim = { lease = 8, items = ['a'], answer = ? } }"], "",
+    held_item_cannot_be_claimed: [GRANT, OTHER, ATTACH, "{ claim = { lease = 8, items = ['a'], answer = ? } }"], "",
         ["{ not = 'ok' }", "'ok'"];
     dead_cluster_grants_nothing: ["{ kill = { member = 'all' } }", "{ grant = { ttl = '5s', answer = ? } }"], "",
         ["{ not = 'ok' }", "'ok'"];

@@ -46,8 +46,8 @@ fn fault_precedes_the_clients() {
 #[test]
 fn lock_has_no_contender() {
     let body = format!("step = [{LOCK}]\nexpect = [{{ lock = 'x', holders_at_most = 1 }}]");
-    let rival = "step = [{ recipe = { op = 'lock', client = 'app-2' } }, ";
-    assert_vacuous(&body, "add a contender", ["step = [", rival]);
+    let contender = "step = [{ recipe = { op = 'lock', client = 'app-2' } }, ";
+    assert_vacuous(&body, "add a contender", ["step = [", contender]);
 }
 
 #[test]

@@ -101,14 +101,14 @@ impl Comparison<'_> {
             None => format!("the key {}", describe::key(key)),
         };
         let at = loss.at;
-        let rival = self.rival(key, hold).map_or(String::new(), |rival| {
+        let contender = self.contender(key, hold).map_or(String::new(), |contender| {
             format!(
-                ", and client {rival:?} holds it now. If it still acts as the holder, there are two"
+                ", and client {contender:?} holds it now. If it still acts as the holder, there are two"
             )
         });
         if loss.kind == EventType::Put {
             let text = format!(
-                "renews lease {id} for {subject}, but that key went to lease {} at {at:.1?}{rival}. This assumes that \
+                "renews lease {id} for {subject}, but that key went to lease {} at {at:.1?}{contender}. This assumes that \
                  the key has one owner. Write it in a transaction that requires it to be absent, or watch it",
                 loss.lease
             );
@@ -123,7 +123,7 @@ impl Comparison<'_> {
                 "It has put no key under a new lease"
             };
             let text = format!(
-                "has lost {subject} with lease {id} at {at:.1?}{rival}. {sequel}, and this assumes that it still needs \
+                "has lost {subject} with lease {id} at {at:.1?}{contender}. {sequel}, and this assumes that it still needs \
                  the key. Grant a lease and put the key again, or exit. If its work is done, {}",
                 how_to_allow(key)
             );
@@ -135,7 +135,7 @@ impl Comparison<'_> {
             None
         } else if is_won_late && lease.checked_at < hold.told_at {
             let text = format!(
-                "has won at {:.1?}, but lost {subject} at {at:.1?}, when lease {id} expired{rival}. Renew the lease while \
+                "has won at {:.1?}, but lost {subject} at {at:.1?}, when lease {id} expired{contender}. Renew the lease while \
                  waiting, and check it after the win",
                 hold.told_at
             );
@@ -143,7 +143,7 @@ impl Comparison<'_> {
         } else {
             let text = format!(
                 "holds a keep-alive stream for lease {id} open, but sends no renew on it, and so has lost {subject} at \
-                 {at:.1?}{rival}. The stream does not renew by itself: call `keep_alive` in a loop"
+                 {at:.1?}{contender}. The stream does not renew by itself: call `keep_alive` in a loop"
             );
             self.has_idle_stream(lease).then(|| self.warning(UNRENEWED_LEASE, at, text))
         }
@@ -178,12 +178,12 @@ impl Comparison<'_> {
     }
 
     /// The client that rightly holds the same key, lock or leadership.
-    fn rival(&self, key: &[u8], hold: &Hold) -> Option<&str> {
-        let is_rival = |(other, theirs): (&Vec<u8>, &Hold)| {
+    fn contender(&self, key: &[u8], hold: &Hold) -> Option<&str> {
+        let is_contender = |(other, theirs): (&Vec<u8>, &Hold)| {
             (other == key || hold.queue.is_some() && hold.queue == theirs.queue)
                 && self.history.of(other).last().is_some_and(|it| it.lease == theirs.lease)
         };
-        self.others.iter().find(|(_, it)| it.holds.iter().any(is_rival)).map(|(name, _)| *name)
+        self.others.iter().find(|(_, it)| it.holds.iter().any(is_contender)).map(|(name, _)| *name)
     }
 
     /// Whether the lease's stream is open, and has carried only the renew that opened it.

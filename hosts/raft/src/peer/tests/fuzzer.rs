@@ -1,12 +1,12 @@
 //! Up to five peers under lost and reordered messages, crashes, membership changes and outside processes. Besides the
 //! rules of the [`World`], no member stops by mistake, and once the faults end every caller gets its answer.
-//! Some seeds run two [`Rivals`] instead.
+//! Some seeds run a [`Conflict`] instead.
 
 use lessor::{Command, Item, LeaseId, LogIndex, MemberId};
 use test_support::fuzz::{Case, Fuzzer, Offers, when};
 
 use super::calls::{Call, REMOVED};
-use super::rivals::{self, Rivals};
+use super::conflict::{self, Conflict};
 use super::words::{describe_job, describe_member, describe_packet, describe_setup};
 use super::world::{FOUNDERS, Packet, Setup, Work, World};
 use crate::limits::LogLimits;
@@ -29,8 +29,8 @@ const FUZZER: Fuzzer = Fuzzer {
         "failed job",
         "superseded",
         "still serving",
-        "both rivals serve",
-        "a rival waits",
+        "both clusters serve",
+        "a conflicting cluster waits",
         "resumed",
         "waited for holders",
         "waits for holders again",
@@ -46,7 +46,7 @@ fn fuzzer() {
     FUZZER.run(|case| {
         lessor::knobs::set(lessor::knobs::draw(crate::knobs::ALL, || case.bits()));
         if case.one_in(8) {
-            return Rivals::fuzz(case);
+            return Conflict::fuzz(case);
         }
         let mut group = Group::new(case);
         while let Some(step) = case.next(|offers| group.offer(offers)) {
@@ -86,7 +86,7 @@ pub(super) enum Step {
     Settle,
     /// The next chunk of a snapshot arrives with a flipped bit.
     Corrupt,
-    Rivals(rivals::Step),
+    Conflict(conflict::Step),
 }
 
 struct Group {
@@ -265,7 +265,7 @@ impl Group {
                     )
                 });
             }
-            Step::Rivals(_) => unreachable!("only rivals offer it"),
+            Step::Conflict(_) => unreachable!("only a conflict offers it"),
             Step::Meet(at) => self.meet(case, at),
             Step::Settle => {
                 let slow = case.below(2 * MAX_MEMBERS);

@@ -9,9 +9,9 @@ use crate::identity::Standing;
 use crate::{GroupError, MemberState};
 
 mod calls;
+mod conflict;
 mod fuzzer;
-mod rivals;
-mod stakes;
+mod ranks;
 mod words;
 mod world;
 
@@ -129,7 +129,7 @@ fn empty_member_ignores_a_group_on_other_addresses() {
     }
 }
 
-/// The loser of two rivals stops only if it has served. Otherwise it waits, and takes over when the winner restarts.
+/// The loser of two conflicting clusters stops only if it has served. Otherwise it waits, and takes over when the winner restarts.
 #[test]
 fn leader_for_less_than_a_tick_has_served() {
     let mut world = World::bootstrap(Setup::SMALL, &FOUNDERS[..1], 1);

@@ -59,7 +59,7 @@ pub(super) fn describe_member(world: &World, member: u64) -> String {
     let role = match status.leader {
         Some(leader) if leader.0 == member => "leads".to_owned(),
         Some(leader) => format!("follows member {leader}"),
-        None if peer.is_waiting() => "waits for a rival".to_owned(),
+        None if peer.is_waiting() => "waits because of a conflict".to_owned(),
         None => "knows no leader".to_owned(),
     };
     format!(

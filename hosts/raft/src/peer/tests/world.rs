@@ -58,7 +58,7 @@ impl Setup {
         founding.origin = origin;
         founding.has_unique_index = origin.is_some();
         founding.lineage.clone_from(&log.lineage);
-        founding.stakes.clone_from(&log.stakes);
+        founding.ranks.clone_from(&log.ranks);
         founding.addresses = settings.founders.iter().map(|id| (*id, format!("m{id}:1"))).collect();
         let saved = log.load(settings.member);
         let applied = LogIndex(applied);

@@ -7,10 +7,10 @@ use test_support::fuzz::Case;
 use crate::codec::{decode_entry, to_postcard};
 use crate::directory::Record;
 use crate::lineage::Lineage;
-use crate::stake::Stake;
+use crate::rank::Rank;
 use crate::storage::disk::{Batch, Voters};
 use crate::storage::model::Model;
-use crate::storage::stakes::Stakes;
+use crate::storage::ranks::Ranks;
 
 /// The index of a snapshot that the lease store never gets.
 const UNINSTALLED_INDEX: u64 = 900;
@@ -77,10 +77,10 @@ pub(super) fn draw_metadata<A>(case: &Case<A>, log: &Model, number: u64, batch: 
             "a new lineage"
         }
         5 => {
-            let own = case.pick(&[Stake::Nothing, Stake::Writes, Stake::Chosen]);
-            batch.stakes = Some(Stakes { start, own, without: [(member, Stake::Writes)].into() });
+            let own = case.pick(&[Rank::Nothing, Rank::Writes, Rank::Chosen]);
+            batch.ranks = Some(Ranks { start, own, without: [(member, Rank::Writes)].into() });
             batch.waited = Some(case.pick(&[None, Some(std::time::Duration::from_millis(number))]));
-            "new stakes and a new time waited"
+            "new ranks and a new time waited"
         }
         _ if log.installing.is_some() => {
             batch.installing = Some(None);

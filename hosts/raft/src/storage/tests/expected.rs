@@ -4,7 +4,7 @@
 use super::batches::describe;
 use super::files::BLOCK_BYTES;
 use crate::storage::model::Model;
-use crate::storage::stakes::Stakes;
+use crate::storage::ranks::Ranks;
 
 pub(super) struct Expected {
     /// The acknowledged state, and those of failed writes since.
@@ -129,14 +129,14 @@ impl Expected {
 }
 
 impl State {
-    /// A resumed store is newer than its copies, and has the highest stake against every other member.
+    /// A resumed store is newer than its copies, and has the highest rank against every other member.
     fn resumed(&self) -> Self {
         let mut log = self.log.clone();
         let stores = log.stores.as_mut().unwrap();
         stores.outdate_copies(1);
         let mut others = stores.by_member.clone();
         let own = others.remove(&1).unwrap_or_default();
-        log.stakes = Some(Stakes::resumed(own, others.into_keys()));
+        log.ranks = Some(Ranks::resumed(own, others.into_keys()));
         log.waited = Some(std::time::Duration::ZERO);
         Self { log, is_barred: false }
     }
@@ -160,7 +160,7 @@ fn facts(log: &Model) -> Vec<String> {
         directory,
         installing,
         lineage,
-        stakes,
+        ranks,
         waited,
     } = log;
     let members = &voters.members;
@@ -181,7 +181,7 @@ fn facts(log: &Model) -> Vec<String> {
             format!("a snapshot of term {} to install at {}", it.term, it.index)
         }),
         format!("{lineage:?}"),
-        stakes.as_ref().map_or("no stakes".into(), |it| format!("{it:?}")),
+        ranks.as_ref().map_or("no ranks".into(), |it| format!("{it:?}")),
         waited.map_or("no wait".into(), |it| format!("a wait of {it:?} so far")),
     ];
     facts.extend(entries.iter().map(|it| format!("{} as entry {}", describe(it), it.index)));

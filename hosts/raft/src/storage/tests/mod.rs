@@ -12,7 +12,7 @@ use super::disk::{Batch, Voters};
 use super::files::FileSystem;
 use super::journal_file::BesideStore;
 use super::model::Model;
-use super::stakes::Stakes;
+use super::ranks::Ranks;
 use super::store::Store;
 use crate::identity::Stores;
 use crate::lineage::Lineage;
@@ -46,7 +46,7 @@ fn open_log(
     let (store, saved) = Store::open(leases.database(), MemberId(1), Some(journal), journal_id)?;
     let mut log = saved.map(Model::from).unwrap_or_default();
     log.lineage = Lineage::load(&leases.database())?;
-    log.stakes = Stakes::load(&leases.database())?;
+    log.ranks = Ranks::load(&leases.database())?;
     log.waited = super::waited::load(&leases.database())?;
     Ok((store, log))
 }

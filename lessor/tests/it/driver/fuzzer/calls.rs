@@ -48,7 +48,7 @@ pub(super) async fn call(client: &Client, request: Request) {
             world.waiting.renews += usize::from(is_renew);
             world.waiting.others += usize::from(!is_renew);
         }
-        let may_wait = is_renew && !world.engine.tap.waiting_renews.is_empty();
+        let may_wait = is_renew && !world.engine.observer.waiting_renews.is_empty();
         assert!(
             may_wait || !world.is_healthy_since(call.mark),
             "expected a healthy engine to respond to \"{request}\" at once, but {name} waits"
@@ -195,8 +195,8 @@ pub(super) fn check(world: &mut World) {
     }
     let limit = world.config.queue.get() as usize;
     world.reach("a renew passes a full queue", others > limit && renews > 0);
-    let queued = world.engine.tap.queued();
-    let unqueued = world.engine.tap.requests.len() - queued;
+    let queued = world.engine.observer.queued();
+    let unqueued = world.engine.observer.requests.len() - queued;
     for (kind, expected, actual) in
         [("renews", renews, unqueued), ("other requests", others.min(limit), queued)]
     {
@@ -213,7 +213,7 @@ impl Call {
         Self {
             request,
             mark: world.mark(),
-            role_changes: engine.tap.role_changes,
+            role_changes: engine.observer.role_changes,
             passed_checks: world.store.passed_checks,
             is_too_late: engine.is_stopping || engine.is_aborted || !engine.is_running,
             forwards: world.log.local.is_none() && !world.one_in(4),
@@ -226,7 +226,7 @@ impl Call {
         let require =
             |holds: bool, expected: &str| holds.then_some(()).ok_or_else(|| expected.into());
         require(!self.is_too_late, "the error of an engine that has ended")?;
-        let has_new_role = engine.tap.role_changes != self.role_changes;
+        let has_new_role = engine.observer.role_changes != self.role_changes;
         let is_read = requests::command(&self.request, RequestId(0).lease()).is_none();
         // A stop rejects a renew that waits for a revoke, and a read that waits for a half-applied entry.
         let is_interrupted = has_new_role || is_read && engine.is_stopping;
@@ -238,13 +238,16 @@ impl Call {
             }
             Err(RequestError::NotPrimary { leader }) => {
                 require(!self.forwards || leader.is_none(), "the leader's response")?;
-                return require(!engine.tap.is_primary || is_interrupted, "the primary's response");
+                return require(
+                    !engine.observer.is_primary || is_interrupted,
+                    "the primary's response",
+                );
             }
             Ok(_) | Err(RequestError::Refused(_)) => {}
             Err(error) => unreachable!("{error:?}"),
         }
         if matches!(self.request, Request::Promote | Request::Demote) {
-            let has_role = engine.tap.is_primary == (self.request == Request::Promote);
+            let has_role = engine.observer.is_primary == (self.request == Request::Promote);
             return require(has_role || has_new_role, "a change of the role");
         }
         let is_checked = !store.has_lock_check || store.passed_checks > self.passed_checks;

@@ -8,9 +8,9 @@ use lessor::{RequestError, Ttl};
 use tokio::task::JoinHandle;
 
 use super::log::TestLog;
+use super::observer::{FuzzObserver, ObserverState};
 use super::runtime::Stepped;
 use super::store::TestStore;
-use super::tap::{Tap, TapState};
 use super::world::{Shared, World, expect_eq};
 
 #[derive(Default)]
@@ -28,7 +28,7 @@ pub(super) struct Engine {
     pub(super) has_store_failed: bool,
     pub(super) has_lock_failed: bool,
     pub(super) has_log_failed: bool,
-    pub(super) tap: TapState,
+    pub(super) observer: ObserverState,
     /// The servers of remote clients, which end with the engine.
     pub(super) servers: Vec<JoinHandle<()>>,
 }
@@ -103,7 +103,7 @@ pub(super) fn start(shared: &Shared, open_fault: Option<OpenFault>) -> JoinHandl
                     expect_eq("the fault with which a driver has opened", &None, &open_fault);
                     this.lock().engine.weak = Some(handle.downgrade());
                     this.lock().engine.handle = Some(handle);
-                    driver.observe(Tap(this.clone())).run().await
+                    driver.observe(FuzzObserver(this.clone())).run().await
                 }
                 Err(error) => Err(error.into()),
             };
@@ -142,7 +142,7 @@ pub(super) fn check(world: &World) {
         assert!(!engine.must_fail(), "expected the engine to end after a failure, but it runs");
         let has_handle = engine.weak.as_ref().and_then(WeakHandle::upgrade).is_some();
         assert!(
-            has_handle && !engine.is_stopping || engine.tap.has_requests(),
+            has_handle && !engine.is_stopping || engine.observer.has_requests(),
             "expected the engine to stop, because no request is left, but it runs"
         );
     } else {
@@ -164,7 +164,7 @@ fn check_outcome(world: &mut World, subject: &str, outcome: &Result<(), Arc<Driv
         assert!(was_asked, "expected the engine to run until a stop, but {subject} returns `Ok`");
         let has_failed = engine.has_store_failed || engine.has_log_failed;
         assert!(!has_failed, "expected {subject} to report the failure, but got `Ok`");
-        expect_eq("the durable index after a stop", &engine.tap.applied, &store.durable);
+        expect_eq("the durable index after a stop", &engine.observer.applied, &store.durable);
     }
     // An abort does not wait for a job in flight.
     assert!(

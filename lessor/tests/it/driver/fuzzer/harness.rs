@@ -17,7 +17,7 @@ use super::host::{self, Host};
 use super::metrics::Metrics;
 use super::steps::{self, Action};
 use super::world::{Fault, SECOND, Shared, World, expect_eq};
-use super::{Client, Name, calls, locks, log, network, opening, store, subscribers, tap};
+use super::{Client, Name, calls, locks, log, network, observer, opening, store, subscribers};
 
 pub(super) struct Harness<'a> {
     pub(super) case: &'a mut Case<Action>,
@@ -146,7 +146,7 @@ impl<'a> Harness<'a> {
         self.check().await;
         self.cancel_clients().await;
         let mut world = self.shared.lock();
-        if let Some(recording) = world.engine.tap.recording.take() {
+        if let Some(recording) = world.engine.observer.recording.take() {
             recording.finish(&mut world);
         }
         world.locks.clear();
@@ -178,7 +178,7 @@ impl<'a> Harness<'a> {
             self.call(Request::Promote);
         }
         self.sleep(10 * SECOND).await;
-        while !shared.lock().engine.tap.subscribers.is_empty() {
+        while !shared.lock().engine.observer.subscribers.is_empty() {
             let drops = shared.lock().one_in(8);
             let step = if drops { subscribers::drop_stream } else { subscribers::read };
             step(&mut shared.lock());
@@ -216,16 +216,16 @@ impl<'a> Harness<'a> {
         engine::check(world);
         if world.engine.is_serving() {
             let World { log, engine, faults, .. } = &*world;
-            let has_primary = log.leader.is_some() && log.leads() == engine.tap.is_primary;
+            let has_primary = log.leader.is_some() && log.leads() == engine.observer.is_primary;
             let has_fault = log.is_partitioned || faults.iter().any(|it| it.disrupts_clients());
-            if has_primary && !has_fault && !engine.tap.is_changing_role() {
+            if has_primary && !has_fault && !engine.observer.is_changing_role() {
                 world.healthy_since.get_or_insert(now);
             }
             let rules = [
                 log::check,
                 store::check,
                 host::check,
-                tap::check,
+                observer::check,
                 subscribers::check,
                 locks::check,
             ];
@@ -244,7 +244,7 @@ impl Drop for Harness<'_> {
         world.engine.weak = None;
         if std::thread::panicking() {
             // A recorder writes when it is dropped, and a second panic would abort the process.
-            std::mem::forget(world.engine.tap.recording.take());
+            std::mem::forget(world.engine.observer.recording.take());
         }
     }
 }

@@ -94,7 +94,9 @@ pub(super) fn check(world: &World) {
         expect_eq("the log's events that the idle driver has left", &0, &log.events.len());
     }
     assert!(
-        !log.leads() || engine.tap.is_primary || !world.is_overdue(engine.tap.role_since, SECOND),
+        !log.leads()
+            || engine.observer.is_primary
+            || !world.is_overdue(engine.observer.role_since, SECOND),
         "expected `Log::resign` within 1 s of a failed ReadIndex round, but got no call"
     );
     if world.jobs == 0 {

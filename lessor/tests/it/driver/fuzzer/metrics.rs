@@ -23,7 +23,7 @@ pub(super) struct Metrics {
 impl Metrics {
     /// The rules for an idle runtime.
     pub(super) fn check(&self, world: &World) {
-        let tap = &world.engine.tap;
+        let observer = &world.engine.observer;
         let gauges = self.gauges.lock().unwrap();
         let gauge = |name: &str| f64::from_bits(gauges[name].load(Ordering::Relaxed));
         for name in gauges.keys().filter(|_| !world.engine.is_running) {
@@ -33,18 +33,18 @@ impl Metrics {
             return;
         }
         let expect = |name, value: usize| expect_eq(name, &(value as f64), &gauge(name));
-        expect("lessor_leases", world.history.at(tap.applied).snapshot.leases.len());
-        expect("lessor_is_primary", tap.is_primary.into());
-        expect("lessor_requests_pending", tap.requests.len());
-        let held = tap.subscribers.iter().map(Subscriber::held_batches).sum();
+        expect("lessor_leases", world.history.at(observer.applied).snapshot.leases.len());
+        expect("lessor_is_primary", observer.is_primary.into());
+        expect("lessor_requests_pending", observer.requests.len());
+        let held = observer.subscribers.iter().map(Subscriber::held_batches).sum();
         expect("lessor_expired_batches_held", held);
         if world.healthy_since.is_some() {
-            expect("lessor_renews_waiting", tap.waiting_renews.len());
+            expect("lessor_renews_waiting", observer.waiting_renews.len());
         }
         if world.jobs == 0 {
             expect("lessor_leases_undeleted", world.store.deletions.owed.len());
             for (name, count) in self.counts.lock().unwrap().iter() {
-                let expected = tap.counts.get(&**name).map_or(0, |it| *it as u64);
+                let expected = observer.counts.get(&**name).map_or(0, |it| *it as u64);
                 let subject = format_args!("the count of {name}");
                 expect_eq(subject, &expected, &count.load(Ordering::Relaxed));
             }

@@ -27,6 +27,7 @@ mod locks;
 mod log;
 mod metrics;
 mod network;
+mod observer;
 mod opening;
 mod recording;
 mod requests;
@@ -35,7 +36,6 @@ mod sessions;
 mod steps;
 mod store;
 mod subscribers;
-mod tap;
 mod watches;
 mod world;
 

@@ -179,7 +179,7 @@ fn is_outage(error: &CallError) -> bool {
 fn check_retrying(world: &World, call: &str, mark: Mark) {
     let is_healthy = world.is_healthy_for(SECOND) && mark.at + SECOND <= world.now();
     assert!(
-        !is_healthy || !world.engine.tap.waiting_renews.is_empty(),
+        !is_healthy || !world.engine.observer.waiting_renews.is_empty(),
         "expected {call} to end on a healthy engine, but it waits"
     );
     assert!(!world.is_overdue(mark.at, TIMEOUT), "expected {call} to end in 30 s, but it waits");
@@ -194,7 +194,7 @@ impl Promise {
     fn new(world: &World, id: LeaseId, mark: Mark) -> Self {
         let records = world.history.since(mark.index).iter().filter_map(|it| it.lease(id));
         let ttl = records.map(|it| it.ttl.as_duration()).max().unwrap_or_default();
-        Self { id, ttl, mark, expired: world.engine.tap.expired.len(), gone_since: None }
+        Self { id, ttl, mark, expired: world.engine.observer.expired.len(), gone_since: None }
     }
 
     /// The rules while no loss is reported.
@@ -203,7 +203,7 @@ impl Promise {
         expect_running(world, format_args!("`lost` of lease {id}"));
         assert!(is_valid, "expected `lost` to return, since lease {id} is invalid, but it waits");
         assert!(
-            !world.engine.tap.expired[self.expired..].contains(&id) || self.was_reused(world),
+            !world.engine.observer.expired[self.expired..].contains(&id) || self.was_reused(world),
             "expected lease {id} to outlast its holder's deadline, but it has expired before"
         );
         let is_gone = world.history.latest().lease(id).is_none() && !self.was_reused(world);
@@ -224,7 +224,7 @@ impl Promise {
         if !world.history.has_lasted(id, mark.index) {
             return;
         }
-        let latest = world.engine.tap.last_renews[&id] + ttl;
+        let latest = world.engine.observer.last_renews[&id] + ttl;
         assert!(
             guard.deadline() <= latest,
             "expected a deadline by {latest}, one TTL after the last request, but got {}",

@@ -61,7 +61,7 @@ pub(super) fn offer(world: &World, clients: usize, offers: &mut Offers<Action>) 
     let follows = is_group && log.leader == Some(OTHER);
     let has_room = engine.handle.is_some() && clients < 14;
     let sessions = world.locks.open_sessions().len();
-    let subscribers = engine.tap.subscribers.len();
+    let subscribers = engine.observer.subscribers.len();
     offers.add(when(has_room, 20), Action::Change);
     offers.add(when(has_room, 8), Action::Read);
     offers.add(when(has_room, if log.leader.is_none() { 30 } else { 1 }), Action::ChangeRole);
@@ -104,7 +104,7 @@ pub(super) fn offer(world: &World, clients: usize, offers: &mut Offers<Action>) 
     offers.optional(when(is_open && log.leads(), 1), Action::DisturbLog);
     offers.optional(when(follows, 8), Action::Install);
     offers.optional(when(is_open, 4), Action::WantSnapshot);
-    offers.add(when(engine.tap.recording.is_some(), 3), Action::WriteRecording);
+    offers.add(when(engine.observer.recording.is_some(), 3), Action::WriteRecording);
     offers.optional(when(store.damage.is_none(), 2), Action::OpenCopy);
     offers.optional(when(is_open && store.damage.is_none(), 1), Action::DamageStore);
     offers.optional(when(is_open, if engine.is_serving() { 2 } else { 10 }), Action::End);
@@ -283,15 +283,15 @@ async fn write_recording(harness: &Harness<'_>) {
     let world = || harness.shared.lock();
     harness.check().await;
     world().say("the flight recorder writes");
-    if let Some(recording) = &mut world().engine.tap.recording {
+    if let Some(recording) = &mut world().engine.observer.recording {
         recording.write();
         recording.waker.iter().for_each(Waker::wake_by_ref);
     }
     harness.settle().await;
     let engine = &mut world().engine;
     if engine.is_serving() && harness.case.one_in(2) {
-        engine.tap.recording.iter_mut().for_each(Recording::write);
-        engine.tap.recording.iter().for_each(Recording::check);
+        engine.observer.recording.iter_mut().for_each(Recording::write);
+        engine.observer.recording.iter().for_each(Recording::check);
     }
 }
 

@@ -317,7 +317,7 @@ impl Backend for TestStore {
         let is_serving = world.engine.is_serving();
         assert!(now >= due || !is_serving, "expected a flush at {due}, but got one at {now}");
         world.reach("a stop flushes", now < due);
-        world.engine.tap.add("lessor_backend_flush_duration_seconds", 1);
+        world.engine.observer.add("lessor_backend_flush_duration_seconds", 1);
         drop(world);
         self.store_deferred()
     }

@@ -45,23 +45,25 @@ pub(super) async fn subscribe(shared: Shared, handle: Handle) {
     let result = shared.checking(handle.expired(), |it| expect_running(it, "`expired`")).await;
     let engine = &mut shared.lock().engine;
     match result {
-        Ok(stream) => engine.tap.subscribers.push(Subscriber { stream, unread: VecDeque::new() }),
+        Ok(stream) => {
+            engine.observer.subscribers.push(Subscriber { stream, unread: VecDeque::new() });
+        }
         Err(error) => assert!(engine.explains(&error), "expected a stream, but got: {error}"),
     }
 }
 
 pub(super) fn drop_stream(world: &mut World) {
-    let position = world.index(world.engine.tap.subscribers.len());
+    let position = world.index(world.engine.observer.subscribers.len());
     world.say(format_args!("subscriber {position} drops its stream"));
-    drop(world.engine.tap.subscribers.remove(position));
+    drop(world.engine.observer.subscribers.remove(position));
 }
 
 /// Lets a subscriber read once.
 pub(super) fn read(world: &mut World) {
-    let position = world.index(world.engine.tap.subscribers.len());
+    let position = world.index(world.engine.observer.subscribers.len());
     world.say(format_args!("subscriber {position} reads"));
     let is_stream = world.one_in(2);
-    let Subscriber { stream, unread } = &mut world.engine.tap.subscribers[position];
+    let Subscriber { stream, unread } = &mut world.engine.observer.subscribers[position];
     let read = match is_stream {
         true => poll_once(poll_fn(|cx| Pin::new(&mut *stream).poll_next(cx))),
         false => poll_once(stream.recv()),
@@ -81,7 +83,7 @@ pub(super) fn read(world: &mut World) {
 
 /// The rule for an idle driver.
 pub(super) fn check(world: &World) {
-    let tap = &world.engine.tap;
-    let lags = tap.subscribers.iter().any(Subscriber::lags);
-    expect_eq("whether a subscriber's backpressure holds back expiry", &lags, &tap.is_holding);
+    let observer = &world.engine.observer;
+    let lags = observer.subscribers.iter().any(Subscriber::lags);
+    expect_eq("whether a subscriber's backpressure holds back expiry", &lags, &observer.is_holding);
 }

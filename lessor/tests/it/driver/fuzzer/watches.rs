@@ -81,7 +81,7 @@ impl Model {
             return expect_eq(subject, &WatchEvent::Holders(holders), event);
         };
         let next = self.next(world, index);
-        let has_installed = world.engine.tap.installed > start;
+        let has_installed = world.engine.observer.installed > start;
         let was_full = next.is_some() && self.read + 1 >= knobs::WATCH_CAPACITY.get();
         if *event == WatchEvent::Lagged && (has_installed || was_full) {
             world.reach("a watch lags behind a snapshot", has_installed);

@@ -264,8 +264,8 @@ fn observation_moves_forward() {
 }
 
 #[test]
-fn refusal_needs_earlier_rival() {
-    // Whether the rival arrives before or after, and how long the call takes.
+fn refusal_needs_earlier_contender() {
+    // Whether the contender arrives before or after, and how long the call takes.
     for (before, after, secs, is_wrong) in [
         (false, false, 5, true),
         (true, false, 0, false),

@@ -431,7 +431,7 @@ impl Cluster {
         // The old machines stay in the list until new ones have taken their names.
         let is_alone =
             old.iter().any(|it| self.members.iter().any(|member| Arc::ptr_eq(it, member)));
-        let must_wait = is_alone && have_stake(old);
+        let must_wait = is_alone && has_rank(old);
         old.iter().for_each(|machine| self.spawn(machine, Start::Usual));
         if !must_wait {
             for machine in old {
@@ -454,23 +454,23 @@ impl Cluster {
     }
 }
 
-/// Whether one of these stopped members has stored a stake against the voter that is missing among them. Whether a
-/// write was proposed in time is invisible to clients; the fuzzer of `Peer` checks that stakes follow the history.
-fn have_stake(old: &[Arc<Machine>]) -> bool {
+/// Whether one of these stopped members has stored a rank against the voter that is missing among them. Whether a
+/// write was proposed in time is invisible to clients; the fuzzer of `Peer` checks that ranks follow the history.
+fn has_rank(old: &[Arc<Machine>]) -> bool {
     let mut present = Vec::new();
-    let mut rivals = Vec::new();
+    let mut opposed = Vec::new();
     for machine in old {
         let process = machine.new_process();
         let tool = Recovery { files: process.platform.files(), ..Recovery::new(LogIndex(0)) };
         if let Ok((_, Some(log))) = tool.inspect(STORE.as_ref()) {
             let voters = log.voters_at(log.committed);
-            let stakes = tool.stakes_against(STORE.as_ref()).unwrap_or_default();
-            rivals.extend(stakes.into_iter().filter(|member| voters.contains(member)));
+            let ranks = tool.ranks_against(STORE.as_ref()).unwrap_or_default();
+            opposed.extend(ranks.into_iter().filter(|member| voters.contains(member)));
             present.push(log.member);
         }
         process.end();
     }
-    rivals.iter().any(|member| !present.contains(member))
+    opposed.iter().any(|member| !present.contains(member))
 }
 
 pub(crate) fn id_of(roster: &Roster, machine: &Machine) -> MemberId {

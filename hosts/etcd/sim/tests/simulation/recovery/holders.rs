@@ -1,4 +1,4 @@
-//! A recovery that may keep a lease and lose its lock. The holder renews however long the outage lasts, and a rival tries
+//! A recovery that may keep a lease and lose its lock. The holder renews however long the outage lasts, and a contender tries
 //! to take the lock all the time.
 
 use std::cell::Cell;
@@ -67,7 +67,7 @@ impl Cluster {
                 sleep(PAUSE).await;
             }
             let contend = async || holder.contend(survivor, &name).await;
-            run.eventually(Rule::Recoverable, "a rival's claim to be decided", contend).await;
+            run.eventually(Rule::Recoverable, "a contender's claim to be decided", contend).await;
         };
         tokio::join!(biased; async { recover.await; is_recovered.set(true) }, contend);
         self.lock_ttl = usual;
@@ -95,7 +95,7 @@ impl Holder {
         Some(())
     }
 
-    /// A rival claims the lock, and then the holder renews. Returns `None` if the member does not serve.
+    /// A contender claims the lock, and then the holder renews. Returns `None` if the member does not serve.
     async fn contend(&self, machine: &Machine, name: &str) -> Option<()> {
         let claim = async |it: Handle| it.claim(it.grant(None, TTL).await?.id, [name]).await;
         match call(machine, claim).await? {
@@ -111,7 +111,8 @@ impl Holder {
 
     async fn must_have_given_up(&self, machine: &Machine, name: &str, how: &str) {
         if machine.run.operator.elapsed() < self.deadline.get() {
-            let what = format!("{machine} gives {name} of lease {} to a rival, {how}", self.lease);
+            let what =
+                format!("{machine} gives {name} of lease {} to a contender, {how}", self.lease);
             machine.run.fail::<()>(Rule::Exclusive, what).await;
         }
     }

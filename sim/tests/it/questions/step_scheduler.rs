@@ -32,7 +32,7 @@ fn within_counts_from_the_effect() {
 }
 
 #[test]
-fn demote_has_the_moments_of_a_fault() {
+fn demote_has_the_start_times_of_a_fault() {
     let text = short(
         "log.name = 'modelled'\nherd = [{ leases = 1, ttl = '4s', renew_every = '3s' }]\n\
          step = [{ demote = { member = 'leader' } }]\nexpect = [{ lapsed = 0 }]",
@@ -83,7 +83,7 @@ fn repeat_resolves_its_role_in_each_round() {
 }
 
 #[test]
-fn shipped_stories_fail_when_negated() {
+fn shipped_scenarios_fail_when_negated() {
     for name in ["lease-survives-a-demotion", "lease-survives-a-power-loss"] {
         assert_missed(
             &edited(&shipped(name), "[{ lease = 7, items = [\"web\", ", "[{ lease = 7, items = ["),

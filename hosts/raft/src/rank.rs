@@ -1,11 +1,11 @@
-//! What a group would lose if it gave way to a related one.
+//! The rank of a group's divergent writes, which it would lose if it gave way to a related one.
 
 use serde::{Deserialize, Serialize};
 
-/// How much depends on a group. Of two related groups, the one with the lower stake gives way, or the older one at
+/// How much depends on a group. Of two related groups, the one with the lower rank gives way, or the older one at
 /// a tie of writes. Stored and sent in this layout.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug, Serialize, Deserialize)]
-pub(crate) enum Stake {
+pub(crate) enum Rank {
     #[default]
     Nothing,
     /// The group may have acknowledged a client's write.

@@ -14,10 +14,10 @@ use super::recording::Recording;
 use super::subscribers::Subscriber;
 use super::world::{Shared, World, expect_eq};
 
-pub(super) struct Tap(pub(super) Shared);
+pub(super) struct FuzzObserver(pub(super) Shared);
 
 #[derive(Default)]
-pub(super) struct TapState {
+pub(super) struct ObserverState {
     pub(super) applied: LogIndex,
     pub(super) is_primary: bool,
     term: Option<Term>,
@@ -43,7 +43,7 @@ pub(super) struct TapState {
     pub(super) counts: BTreeMap<&'static str, usize>,
 }
 
-impl TapState {
+impl ObserverState {
     pub(super) fn add(&mut self, metric: &'static str, count: usize) {
         *self.counts.entry(metric).or_default() += count;
     }
@@ -71,25 +71,29 @@ impl TapState {
 
 /// The rules for an idle driver.
 pub(super) fn check(world: &World) {
-    let tap = &world.engine.tap;
+    let observer = &world.engine.observer;
     let now = world.now();
-    let due = tap.timeout.unwrap_or(Instant::MAX);
+    let due = observer.timeout.unwrap_or(Instant::MAX);
     assert!(due > now, "expected the member's timeout at {due}, but got none until {now}");
-    assert!(!tap.is_applying, "expected the driver to apply the entries left, but it is idle");
+    assert!(!observer.is_applying, "expected the driver to apply the entries left, but it is idle");
     if world.jobs == 0 {
-        expect_eq("the index in the store of an idle driver", &tap.applied, &world.store.applied);
+        expect_eq(
+            "the index in the store of an idle driver",
+            &observer.applied,
+            &world.store.applied,
+        );
     }
 }
 
-impl Observer for Tap {
+impl Observer for FuzzObserver {
     fn opened(&mut self, now: Instant, config: &Config, member: &Member) {
         let world = &mut *self.0.lock();
         let salt = world.config.id_salt.or(Some(world.store.salt));
         expect_eq("the member's salt", &salt, &config.id_salt);
-        world.engine.tap.applied = member.applied();
-        world.engine.tap.role_since = now;
+        world.engine.observer.applied = member.applied();
+        world.engine.observer.role_since = now;
         if world.one_in(3) {
-            world.engine.tap.recording = Some(Recording::start(world, config, member));
+            world.engine.observer.recording = Some(Recording::start(world, config, member));
         }
     }
 
@@ -101,82 +105,84 @@ impl Observer for Tap {
             "expected an input at the current time {}, but got one at {now}",
             world.now()
         );
-        let tap = &mut world.engine.tap;
-        tap.recording.iter_mut().for_each(|it| it.before(now, input));
-        tap.is_installing = matches!(input, MemberInput::Installed(_));
+        let observer = &mut world.engine.observer;
+        observer.recording.iter_mut().for_each(|it| it.before(now, input));
+        observer.is_installing = matches!(input, MemberInput::Installed(_));
         if let MemberInput::Request { ticket, request } = input {
-            let old = tap.requests.insert(*ticket, request.clone());
+            let old = observer.requests.insert(*ticket, request.clone());
             assert!(old.is_none(), "expected a new ticket, but got {ticket} again");
             if let Request::Renew { id } = request {
-                tap.last_renews.insert(*id, now);
+                observer.last_renews.insert(*id, now);
             }
-            let queued = tap.queued();
+            let queued = observer.queued();
             assert!(
                 queued <= limit,
                 "expected at most {limit} requests in the engine (`Config::queue`), but got {queued}"
             );
         } else if let MemberInput::Forget(ticket) = input {
-            tap.remove(*ticket);
+            observer.remove(*ticket);
         } else if let MemberInput::HoldExpired(hold) = input {
-            tap.is_holding = *hold;
+            observer.is_holding = *hold;
         } else if let MemberInput::Persisted(_) = input {
-            tap.add("lessor_backend_commit_duration_seconds", 1);
+            observer.add("lessor_backend_commit_duration_seconds", 1);
         }
     }
 
     fn after(&mut self, now: Instant, member: &Member) {
         let world = &mut *self.0.lock();
-        let tap = &mut world.engine.tap;
-        tap.recording.iter_mut().for_each(|it| it.after(now, member));
-        for state in world.history.between(tap.applied, member.applied()) {
+        let observer = &mut world.engine.observer;
+        observer.recording.iter_mut().for_each(|it| it.after(now, member));
+        for state in world.history.between(observer.applied, member.applied()) {
             let command = state.command().filter(|_| state.result.is_ok());
-            if tap.is_installing {
-                tap.installed = member.applied();
+            if observer.is_installing {
+                observer.installed = member.applied();
             } else if let Some(Command::Grant { .. }) = command {
-                tap.add("lessor_lease_granted_total", 1);
-                tap.add("lessor_lease_ttl_seconds", 1);
+                observer.add("lessor_lease_granted_total", 1);
+                observer.add("lessor_lease_ttl_seconds", 1);
             } else if let Some(Command::Revoke { .. }) = command {
-                tap.add("lessor_lease_revoked_total", 1);
+                observer.add("lessor_lease_revoked_total", 1);
             }
         }
-        let is_same_role = tap.is_primary == member.is_primary() && tap.term == member.term();
+        let is_same_role =
+            observer.is_primary == member.is_primary() && observer.term == member.term();
         if !is_same_role && !member.is_stopped() {
-            tap.role_changes += 1;
-            tap.role_since = now;
-            tap.is_primary = member.is_primary();
-            tap.term = member.term();
+            observer.role_changes += 1;
+            observer.role_since = now;
+            observer.is_primary = member.is_primary();
+            observer.term = member.term();
         }
-        tap.applied = member.applied();
-        tap.timeout = member.poll_timeout();
-        tap.is_applying = member.is_applying();
+        observer.applied = member.applied();
+        observer.timeout = member.poll_timeout();
+        observer.is_applying = member.is_applying();
     }
 
     fn output(&mut self, output: &Output) {
         let world = &mut *self.0.lock();
-        let tap = &mut world.engine.tap;
-        tap.recording.iter_mut().for_each(|it| it.output(output));
+        let observer = &mut world.engine.observer;
+        observer.recording.iter_mut().for_each(|it| it.output(output));
         if let Output::Answer { ticket, answer } = output {
-            tap.remove(*ticket);
+            observer.remove(*ticket);
             let is_renewed = matches!(answer, Ok(Response::Renewed { .. }));
-            tap.add("lessor_lease_renewed_total", is_renewed.into());
+            observer.add("lessor_lease_renewed_total", is_renewed.into());
         } else if let Output::Waits(ticket) = output {
-            tap.waiting_renews.insert(*ticket);
+            observer.waiting_renews.insert(*ticket);
         } else if let Output::Expired(batch) = output {
-            let missed = tap.subscribers.iter_mut().map(|it| usize::from(it.publish(batch))).sum();
-            tap.add("lessor_expired_batches_missed_total", missed);
-            tap.add("lessor_lease_expired_total", batch.leases.len());
-            if tap.term == Some(world.log.term) {
-                tap.expired.extend(&batch.leases);
+            let missed =
+                observer.subscribers.iter_mut().map(|it| usize::from(it.publish(batch))).sum();
+            observer.add("lessor_expired_batches_missed_total", missed);
+            observer.add("lessor_lease_expired_total", batch.leases.len());
+            if observer.term == Some(world.log.term) {
+                observer.expired.extend(&batch.leases);
             }
             world.say(format_args!("  {}", words::output(output)));
         }
     }
 
     fn idle(&mut self) {
-        self.0.lock().engine.tap.recording.iter_mut().for_each(Observer::idle);
+        self.0.lock().engine.observer.recording.iter_mut().for_each(Observer::idle);
     }
 
     fn waits(&mut self, waker: &Waker) {
-        self.0.lock().engine.tap.recording.iter_mut().for_each(|it| it.waits(waker));
+        self.0.lock().engine.observer.recording.iter_mut().for_each(|it| it.waits(waker));
     }
 }

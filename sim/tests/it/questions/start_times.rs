@@ -144,7 +144,7 @@ fn within_names_the_repair_from_which_it_counts() {
 }
 
 #[test]
-fn within_sees_two_holders_at_any_moment() {
+fn within_sees_two_holders_at_any_time() {
     let text = short(
         "step = [{ recipe = { op = 'lock' } }, { recipe = { client = 'app-2', op = 'lock' } },\n\
          { client = { client = 'app-1', action = 'pause', lasts = '20s' } }]\n\
@@ -174,7 +174,7 @@ fn step_for_all_members_has_one_line() {
 }
 
 #[test]
-fn summary_gives_each_kind_of_moment() {
+fn summary_gives_each_kind_of_start_time() {
     let parts = [
         "a cluster of 3;",
         "1 of 1, at 2s..3s\n",
@@ -204,7 +204,7 @@ fn saved_time(saved: &toml::Table, number: i64) -> (&'static str, Duration) {
 }
 
 #[test]
-fn seeds_keep_to_the_printed_moments_and_replay_from_their_files() {
+fn seeds_keep_to_the_printed_start_times_and_replay_from_their_files() {
     let mut kinds = BTreeSet::new();
     for seed in test_support::seeds::or(0..12) {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
@@ -238,12 +238,12 @@ fn seeds_keep_to_the_printed_moments_and_replay_from_their_files() {
         for number in 2..=4 {
             let line = printed.split_once(&format!("\n  line {}: ", number + 2)).unwrap().1;
             let line = line.lines().next().unwrap();
-            let moment = line.split_once(" of 1, ").or(line.split_once(" is sent ")).unwrap().1;
-            let range = moment.replace("together", "0s");
+            let start_time = line.split_once(" of 1, ").or(line.split_once(" is sent ")).unwrap().1;
+            let range = start_time.replace("together", "0s");
             let range = range.split(' ').next().unwrap();
             let (least, most) = range.split_once("..").unwrap_or((range, range));
             let (kind, time) = saved_time(&saved, number);
-            let is_gap = moment.ends_with("took effect") || moment.starts_with("together");
+            let is_gap = start_time.ends_with("took effect") || start_time.starts_with("together");
             let allowed = span(least).unwrap()..=span(most).unwrap();
             assert!(
                 allowed.contains(&time) && is_gap == (kind == "gap"),

@@ -12,14 +12,14 @@ use crate::process::{Server, eventually};
 use crate::recovery::{STORE, file, put_keys};
 
 /// Two old members with 41 keys, and a forced one with 60 that they cannot reach.
-struct Rivals {
+struct Conflict {
     old: Vec<Server>,
     forced: Server,
     advertised: String,
     listening: String,
 }
 
-impl Rivals {
+impl Conflict {
     async fn new(old_lose_power: bool) -> Self {
         let (mut old, peers, _) = production().await;
         assert_serve(&old, 40).await;
@@ -47,7 +47,7 @@ async fn assert_waits(server: &Server, choice: &str) {
     eventually(async || server.http("GET /health", "").await.0 == 503).await;
 }
 
-/// Waits until the status and the metric both say whether a rival serves.
+/// Waits until the status and the metric both say whether a conflicting cluster serves.
 async fn assert_split(server: &Server, is_split: bool) {
     let gauge = format!("\nlessor_raft_split_brain {}", u8::from(is_split));
     eventually(async || {
@@ -112,45 +112,45 @@ async fn assert_loses(
 
 #[tokio::test]
 async fn restarted_majority_loses_to_the_forced_member() {
-    let mut rivals = Rivals::new(true).await;
-    rivals.link().await;
-    let forced = slice::from_mut(&mut rivals.forced);
-    assert_loses((&mut rivals.old, 41), (forced, 60), "by a recovered one").await;
+    let mut conflict = Conflict::new(true).await;
+    conflict.link().await;
+    let forced = slice::from_mut(&mut conflict.forced);
+    assert_loses((&mut conflict.old, 41), (forced, 60), "by a recovered one").await;
 }
 
 #[tokio::test]
 async fn forced_member_loses_to_a_majority_that_never_stopped() {
-    let mut rivals = Rivals::new(false).await;
-    rivals.link().await;
+    let mut conflict = Conflict::new(false).await;
+    conflict.link().await;
     let has_lost = |server: &Server| server.times_logged("lessor-raft resume") > 0;
-    eventually(async || has_lost(&rivals.forced) || has_lost(&rivals.old[0])).await;
-    if !has_lost(&rivals.forced) {
+    eventually(async || has_lost(&conflict.forced) || has_lost(&conflict.old[0])).await;
+    if !has_lost(&conflict.forced) {
         // An election of ten timeouts counts as an outage.
         return assert_timely(false, "the old members exit");
     }
-    let forced = slice::from_mut(&mut rivals.forced);
-    assert_loses((forced, 60), (&mut rivals.old, 41), "its old group still serves").await;
+    let forced = slice::from_mut(&mut conflict.forced);
+    assert_loses((forced, 60), (&mut conflict.old, 41), "its old group still serves").await;
 }
 
 #[tokio::test]
-async fn chosen_rivals_report_a_split() {
-    let mut rivals = Rivals::new(false).await;
+async fn chosen_clusters_report_a_split() {
+    let mut conflict = Conflict::new(false).await;
     // The partner reaches the forced member only over the link, so the old members must not meet that one before.
-    for server in &rivals.old {
+    for server in &conflict.old {
         server.send("STOP").await;
     }
-    rivals.link().await;
-    let peers = [rivals.advertised.clone(), free_address()];
+    conflict.link().await;
+    let peers = [conflict.advertised.clone(), free_address()];
     let mut partner = member(2, &peers, JOIN);
     add(&peers[0], partner.spawn(), &peers[1]).await;
-    for server in &rivals.old {
+    for server in &conflict.old {
         server.send("CONT").await;
     }
-    for server in rivals.old.iter().chain([&rivals.forced]) {
+    for server in conflict.old.iter().chain([&conflict.forced]) {
         assert_split(server, true).await;
     }
-    assert_serve(&rivals.old, 41).await;
+    assert_serve(&conflict.old, 41).await;
     assert_serve(slice::from_ref(&partner), 60).await;
-    kill_all(&mut rivals.old).await;
-    assert_split(&rivals.forced, false).await;
+    kill_all(&mut conflict.old).await;
+    assert_split(&conflict.forced, false).await;
 }

@@ -1,9 +1,9 @@
-//! A cluster, and a rival that was recovered from it at the address of member 1, under writes, restarts and partitions.
+//! A cluster, and another that was recovered from it at the address of member 1, under writes, restarts and partitions.
 //!
 //! The rules are those under "Who meets whom" in docs/internals/raft.md. A member stops only if its cluster has no
-//! stake, has the lower one, or has served and lost a tie, and only after it has yielded for a while. No cluster starts
-//! to serve beside a rival that it reaches. In the end one cluster serves, unless both have the highest stake, and then
-//! both report that. The rival waits for the holders of lost locks before its first election, and again after it has stood
+//! rank, has the lower one, or has served and lost a tie, and only after it has yielded for a while. No cluster starts
+//! to serve beside another that it reaches. In the end one cluster serves, unless both have the highest rank, and then
+//! both report that. The new one waits for the holders of lost locks before its first election, and again after it has stood
 //! back for the old cluster.
 
 use std::collections::BTreeMap;
@@ -13,13 +13,13 @@ use lessor::{Command, LeaseId, MemberId, Ttl};
 use test_support::fuzz::{Case, Offers, when};
 
 use super::fuzzer;
-use super::stakes::{OldStake, describe_stake};
+use super::ranks::{OldRank, describe_rank};
 use super::words::describe_member;
 use super::world::{Setup, World};
 use crate::RaftError;
 use crate::lineage::Lineage;
-use crate::stake::Stake;
-use crate::storage::stakes::Stakes;
+use crate::rank::Rank;
+use crate::storage::ranks::Ranks;
 
 /// The member that is recovered, and the ID of the new cluster's second member.
 const RECOVERED: u64 = 1;
@@ -28,7 +28,7 @@ const RECOVERY_INDEX: u64 = 1_000;
 const MAX_STEPS: u64 = 16;
 /// How long a member yields before it stops, in election timeouts.
 const YIELD_TIMEOUTS: u64 = 3;
-/// How many election timeouts the rivals may take to decide, and for how many the decision must then stand.
+/// How many election timeouts the clusters may take to decide, and for how many the decision must then stand.
 const DECISION_TIMEOUTS: u64 = 40;
 const STABLE_TIMEOUTS: u64 = 5;
 
@@ -55,18 +55,18 @@ pub(super) enum Age {
     New,
 }
 
-pub(super) struct Rivals {
+pub(super) struct Conflict {
     old: Cluster,
     new: Cluster,
-    old_stake: OldStake,
-    new_stake: Stake,
+    old_rank: OldRank,
+    new_rank: Rank,
     /// The election timeout, and the time, in ticks.
     timeout: u64,
     now: u64,
     is_linked: bool,
-    /// Since when all old members have run and reached each other, with the same stake.
+    /// Since when all old members have run and reached each other, with the same rank.
     calm_since: u64,
-    /// Since when the calm old cluster has reached a rival with a stake.
+    /// Since when the calm old cluster has reached a new one with a rank.
     met_since: u64,
     /// When the new cluster was recovered or resumed, or last stood back for the serving old one, until it serves.
     new_waits_since: Option<u64>,
@@ -75,30 +75,31 @@ pub(super) struct Rivals {
 struct Cluster {
     name: &'static str,
     world: World,
-    /// The members that have stopped because of the rival.
+    /// The members that have stopped because of the other cluster.
     barred: Vec<u64>,
-    /// When each member first heard the rival, in its own ticks since its start.
+    /// When each member first heard the other cluster, in its own ticks since its start.
     heard_at: BTreeMap<u64, u64>,
     serves: bool,
     /// Whether the cluster has had a leader since all its members started together.
     has_served: bool,
     /// Whether all its members ran and knew a leader when the faults ended.
     was_healthy: bool,
-    /// Whether the rival has served and been reachable ever since all members of this cluster started together.
+    /// Whether the other cluster has served and been reachable ever since all members of this cluster started together.
     must_wait: bool,
 }
 
-impl Rivals {
+impl Conflict {
     pub(super) fn fuzz(case: &mut Case<fuzzer::Step>) {
-        let mut rivals = Self::new(case);
+        let mut conflict = Self::new(case);
         for _ in 0..MAX_STEPS {
-            let Some(fuzzer::Step::Rivals(step)) = case.next(|offers| rivals.offer(offers)) else {
+            let Some(fuzzer::Step::Conflict(step)) = case.next(|offers| conflict.offer(offers))
+            else {
                 break;
             };
-            rivals.take(case, step);
-            rivals.observe(case);
+            conflict.take(case, step);
+            conflict.observe(case);
         }
-        rivals.finish(case);
+        conflict.finish(case);
     }
 
     fn new(case: &Case<fuzzer::Step>) -> Self {
@@ -136,11 +137,11 @@ impl Rivals {
             lineage.founded_at = RECOVERY_INDEX + 10 * case.below(2) + founder;
             new.restore(founder, founders.iter().copied().map(MemberId).collect(), lineage);
         }
-        let mut rivals = Self {
+        let mut conflict = Self {
             old: Cluster::new("old", old),
             new: Cluster::new("new", new),
-            old_stake: OldStake::default(),
-            new_stake: Stake::Nothing,
+            old_rank: OldRank::default(),
+            new_rank: Rank::Nothing,
             timeout,
             now: 0,
             is_linked: true,
@@ -148,16 +149,16 @@ impl Rivals {
             met_since: 0,
             new_waits_since: Some(0),
         };
-        rivals.new.must_wait = true;
+        conflict.new.must_wait = true;
         if !case.one_in(3) {
-            rivals.take(case, Step::Link);
+            conflict.take(case, Step::Link);
         }
-        rivals.observe(case);
-        rivals
+        conflict.observe(case);
+        conflict
     }
 
     fn offer(&self, offers: &mut Offers<fuzzer::Step>) {
-        let mut add = |weight, step| offers.add(weight, fuzzer::Step::Rivals(step));
+        let mut add = |weight, step| offers.add(weight, fuzzer::Step::Conflict(step));
         add(20, Step::Wait);
         add(4, Step::Link);
         for (age, cluster) in [(Age::Old, &self.old), (Age::New, &self.new)] {
@@ -165,8 +166,8 @@ impl Rivals {
             add(3, Step::Outage(age));
             add(when(!cluster.barred.is_empty(), 4), Step::Resume(age));
         }
-        // Before the first outage, faults that overlap could add up to one, and the stake would be uncertain.
-        let takes_faults = self.old_stake.has_had_outage() && !self.old.world.running().is_empty();
+        // Before the first outage, faults that overlap could add up to one, and the rank would be uncertain.
+        let takes_faults = self.old_rank.has_had_outage() && !self.old.world.running().is_empty();
         add(when(takes_faults || self.is_calm() && self.old.is_led(), 3), Step::Restart);
         add(when(takes_faults, 2), Step::Isolate);
         add(when(self.new.serves && self.new.world.machines.len() == 1, 2), Step::Grow);
@@ -193,16 +194,16 @@ impl Rivals {
                 cluster.has_served = false;
                 self.met_since = self.now;
                 if age == Age::Old {
-                    self.old_stake.handle_outage();
+                    self.old_rank.handle_outage();
                     self.calm_since = self.now;
                 }
             }
             Step::Resume(age) => {
                 self.cluster(age).resume(case);
                 match age {
-                    Age::Old => drop(self.old_stake.record(Stake::Chosen)),
+                    Age::Old => drop(self.old_rank.record(Rank::Chosen)),
                     Age::New => {
-                        self.new_stake = Stake::Writes;
+                        self.new_rank = Rank::Writes;
                         self.new_waits_since = Some(self.now);
                     }
                 }
@@ -252,9 +253,9 @@ impl Rivals {
         world.propose_command(leader, command);
         match age {
             _ if is_upkeep => {}
-            Age::New => self.new_stake = self.new_stake.max(Stake::Writes),
+            Age::New => self.new_rank = self.new_rank.max(Rank::Writes),
             Age::Old => {
-                if self.old_stake.handle_write() {
+                if self.old_rank.handle_write() {
                     self.calm_since = self.now;
                 }
             }
@@ -275,8 +276,8 @@ impl Rivals {
         let is_linked = self.is_linked;
         self.old.world.settle();
         self.new.world.settle();
-        self.update_stakes();
-        // A cluster has served even if the rival's next message deposes its new leader.
+        self.update_ranks();
+        // A cluster has served even if the other's next message deposes its new leader.
         self.old.update(case, self.now);
         self.new.update(case, self.now);
         self.check_holder_wait(case);
@@ -310,20 +311,20 @@ impl Rivals {
         }
     }
 
-    fn update_stakes(&mut self) {
+    fn update_ranks(&mut self) {
         let log = &self.new.world.machines[&RECOVERED].log;
         // Restored founders become one cluster with their first entry.
         if log.voters.all().count() > 1 && log.last() > self.new.world.origins[&RECOVERED].index {
-            self.new_stake = Stake::Chosen;
+            self.new_rank = Rank::Chosen;
         }
         if self.old.world.cut_off.is_some() || !self.old.barred.is_empty() {
             self.calm_since = self.now;
         }
         if self.is_calm() {
-            self.old_stake.handle_gossip();
+            self.old_rank.handle_gossip();
         }
-        if self.is_linked && self.new_stake > Stake::Nothing {
-            self.old_stake
+        if self.is_linked && self.new_rank > Rank::Nothing {
+            self.old_rank
                 .handle_meeting(self.now - self.met_since.max(self.calm_since) > self.timeout);
         } else {
             self.met_since = self.now;
@@ -340,20 +341,18 @@ impl Rivals {
     }
 
     fn check_stops(&mut self, case: &Case<fuzzer::Step>, age: Age) {
-        let least = self.old_stake.least();
-        let is_tie = self.new_stake == Stake::Writes && self.old.has_served && self.new.has_served;
+        let least = self.old_rank.least();
+        let is_tie = self.new_rank == Rank::Writes && self.old.has_served && self.new.has_served;
         let (cluster, may_stop, error): (_, _, fn(_) -> _) = match age {
             Age::Old => (
                 &self.old,
-                least == Stake::Nothing
-                    || least < self.new_stake
-                    || is_tie && least == Stake::Writes,
+                least == Rank::Nothing || least < self.new_rank || is_tie && least == Rank::Writes,
                 RaftError::Superseded,
             ),
             Age::New => (
                 &self.new,
-                self.new_stake == Stake::Nothing && self.is_restored_alone()
-                    || is_tie && self.old_stake.most() == Stake::Chosen,
+                self.new_rank == Rank::Nothing && self.is_restored_alone()
+                    || is_tie && self.old_rank.most() == Rank::Chosen,
                 RaftError::StillServing,
             ),
         };
@@ -365,7 +364,7 @@ impl Rivals {
             assert!(
                 may_stop,
                 "{}, expected {name} member {member} to keep running, but it stops: {cause}",
-                self.stakes()
+                self.ranks()
             );
             let errors = Vec::from_iter(world.foreign.iter().map(|id| error(MemberId(*id))));
             assert!(
@@ -403,29 +402,29 @@ impl Rivals {
                         case.say(|| format!("    {name} {}", describe_member(world, *member)));
                     }
                 }
-                panic!("{}, {pending} after {DECISION_TIMEOUTS} election timeouts", self.stakes());
+                panic!("{}, {pending} after {DECISION_TIMEOUTS} election timeouts", self.ranks());
             }
         }
-        case.reach("both rivals serve", self.old.serves && self.new.serves);
-        case.reach("a rival waits", !self.old.serves && self.old.barred.is_empty());
+        case.reach("both clusters serve", self.old.serves && self.new.serves);
+        case.reach("a conflicting cluster waits", !self.old.serves && self.old.barred.is_empty());
     }
 
-    /// What the rivals have yet to do.
+    /// What the clusters have yet to do.
     fn pending(&self) -> Option<&'static str> {
-        let Self { old, new, old_stake, new_stake, .. } = self;
-        let most = old_stake.most();
+        let Self { old, new, old_rank, new_rank, .. } = self;
+        let most = old_rank.most();
         let both_serve = old.serves && new.serves;
-        let is_superseded = most < *new_stake || most == Stake::Nothing && new.serves;
-        if !old_stake.has_had_outage() && !old.serves {
+        let is_superseded = most < *new_rank || most == Rank::Nothing && new.serves;
+        if !old_rank.has_had_outage() && !old.serves {
             Some("expected the old cluster to go on serving, but it has no leader")
-        } else if both_serve && [most, *new_stake] != [Stake::Chosen; 2] {
+        } else if both_serve && [most, *new_rank] != [Rank::Chosen; 2] {
             Some("expected one cluster to serve, but both have a leader")
         } else if [old, new].iter().any(|cluster| cluster.reports_split() != both_serve) {
             Some(
                 "expected each cluster to report a split exactly if both serve, but one does otherwise",
             )
         } else if old.serves
-            && *new_stake == Stake::Nothing
+            && *new_rank == Rank::Nothing
             && self.is_restored_alone()
             && new.barred.is_empty()
         {
@@ -444,10 +443,9 @@ impl Rivals {
     /// A recovered member with writes wins against old members with writes, and loses against chosen ones. The loser
     /// stops if it has served too. `check_waiting` covers a winner that was starting.
     fn pending_tie(&self) -> Option<&'static str> {
-        let (winner, loser) = match [self.new_stake, self.old_stake.least(), self.old_stake.most()]
-        {
-            [Stake::Writes, Stake::Writes, Stake::Writes] => (&self.new, &self.old),
-            [Stake::Writes, Stake::Chosen, _] => (&self.old, &self.new),
+        let (winner, loser) = match [self.new_rank, self.old_rank.least(), self.old_rank.most()] {
+            [Rank::Writes, Rank::Writes, Rank::Writes] => (&self.new, &self.old),
+            [Rank::Writes, Rank::Chosen, _] => (&self.old, &self.new),
             _ => return None,
         };
         if !winner.was_healthy {
@@ -461,14 +459,14 @@ impl Rivals {
         }
     }
 
-    fn stakes(&self) -> String {
+    fn ranks(&self) -> String {
         let mut old =
-            vec![describe_stake(self.old_stake.least()), describe_stake(self.old_stake.most())];
+            vec![describe_rank(self.old_rank.least()), describe_rank(self.old_rank.most())];
         old.dedup();
         format!(
-            "with the stakes `{}` (old) and `{}` (new)",
+            "with the ranks `{}` (old) and `{}` (new)",
             old.join("` to `"),
-            describe_stake(self.new_stake)
+            describe_rank(self.new_rank)
         )
     }
 }
@@ -498,7 +496,7 @@ impl Cluster {
     }
 
     fn restart(&mut self, member: u64) {
-        // A process has no memory of the rival, so it may vote for a running peer before it meets the rival again.
+        // A process has no memory of the other cluster, so it may vote for a running peer before it meets that again.
         self.must_wait = false;
         self.heard_at.remove(&member);
         self.world.restart(member);
@@ -513,14 +511,14 @@ impl Cluster {
             let stores = log.stores.as_mut().unwrap();
             stores.outdate_copies(member);
             let others = stores.by_member.keys().copied().filter(|other| *other != member);
-            log.stakes = Some(Stakes::resumed(stores.by_member[&member], others));
+            log.ranks = Some(Ranks::resumed(stores.by_member[&member], others));
             log.waited = Some(Duration::ZERO);
             self.restart(member);
         }
     }
 
-    fn receive(&mut self, rival: &mut World, is_linked: bool) {
-        for packet in rival.outbound.drain(..).filter(|_| is_linked) {
+    fn receive(&mut self, other: &mut World, is_linked: bool) {
+        for packet in other.outbound.drain(..).filter(|_| is_linked) {
             if let Some(machine) = self.world.machines.get(&packet.to) {
                 self.heard_at.entry(packet.to).or_insert(machine.peer.now);
             }
@@ -538,11 +536,11 @@ impl Cluster {
         }
     }
 
-    fn check_waiting(&mut self, rival: &Self, is_linked: bool) {
-        self.must_wait &= is_linked && rival.serves && rival.world.cut_off.is_none();
+    fn check_waiting(&mut self, other: &Self, is_linked: bool) {
+        self.must_wait &= is_linked && other.serves && other.world.cut_off.is_none();
         assert!(
             !(self.must_wait && self.serves),
-            "expected the {} cluster to wait, because it has started beside a serving rival, but it elects a leader",
+            "expected the {} cluster to wait, because it has started beside a serving one, but it elects a leader",
             self.name
         );
     }
