@@ -58,6 +58,24 @@ mistakes! {
     unsaved_renew: UNSAVED_RENEW breaks "S38",
     unsynced_takeover: UNSYNCED_TAKEOVER breaks "S39",
     unsaved_expiry: UNSAVED_EXPIRY breaks "S39",
+    early_response: EARLY_RESPONSE breaks "S39",
+    starved_timer: STARVED_TIMER breaks "H5",
+}
+
+#[test]
+#[cfg_attr(not(all(target_os = "linux", target_env = "gnu")), ignore = "it needs power cuts")]
+fn token_must_not_repeat() {
+    let failure = check::<Standby<{ standby::UNSAVED_TOKEN }>>(&[]).unwrap_err();
+    assert_eq!(failure.property(), "S41", "{failure}");
+}
+
+#[test]
+#[cfg_attr(not(all(target_os = "linux", target_env = "gnu")), ignore = "it needs power cuts")]
+fn power_fails_before_a_later_write_syncs_what_a_kill_has_left() {
+    let steps = [grant(1, 5), Step::KillAtSync { after: 1 }, grant(2, 5), grant(3, 5)];
+    let failure = check::<Standby<{ standby::UNSYNCED_TAKEOVER }>>(&steps).unwrap_err();
+    assert_eq!(failure.property(), "S38", "{failure}");
+    check::<Standby<CORRECT>>(&steps).unwrap();
 }
 
 /// The correct host, with a flaw in its adapter. `IS_DECLARED` says whether its guarantees admit the flaw.

@@ -4,6 +4,8 @@
 mod backends;
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 mod directory;
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+mod directory_fuzzer;
 mod ecosystem;
 mod hosts;
 mod standby;

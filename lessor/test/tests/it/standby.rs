@@ -35,6 +35,10 @@ pub(crate) const UNSAVED_RENEW: u8 = 8;
 pub(crate) const UNSYNCED_TAKEOVER: u8 = 9;
 /// An expiry is saved only with the next change.
 pub(crate) const UNSAVED_EXPIRY: u8 = 10;
+/// The responses enter their channels just before the save.
+pub(crate) const EARLY_RESPONSE: u8 = 11;
+/// Only a turn without requests handles the timer.
+pub(crate) const STARVED_TIMER: u8 = 12;
 
 /// How long a change waits for others to share its save.
 const GROUP_COMMIT: Duration = Duration::from_millis(5);
@@ -136,6 +140,7 @@ impl<const BUG: u8, S: Store> Host for Standby<BUG, S> {
     }
 
     fn turn(&mut self, now: Instant, calls: Vec<Call>) -> Result<(), HostError> {
+        let handles_timer = BUG != STARVED_TIMER || calls.is_empty();
         for Call { request, arrived, reply, .. } in calls {
             let (responder, response) = mpsc::channel();
             reply.send_when(move || response.try_recv().ok());
@@ -144,7 +149,9 @@ impl<const BUG: u8, S: Store> Host for Standby<BUG, S> {
         if self.store.is_none() && self.lock_at <= now {
             self.try_takeover(now)?;
         }
-        self.lessor.handle_timeout(now);
+        if handles_timer {
+            self.lessor.handle_timeout(now);
+        }
         self.drain(now);
         if self.save_at.is_none_or(|at| at <= now) {
             self.save()?;
@@ -316,13 +323,20 @@ impl<const BUG: u8, S: Store> Standby<BUG, S> {
 
     /// Saves the changes, if there are any, and then responds.
     fn save(&mut self) -> Result<(), HostError> {
+        if BUG == EARLY_RESPONSE {
+            self.respond();
+        }
         if let (Some(_), Some(store)) = (self.save_at.take(), &mut self.store) {
             store.save(&encode(self.index, &self.lessor.snapshot()))?;
         }
+        self.respond();
+        Ok(())
+    }
+
+    fn respond(&mut self) {
         for (responder, result) in self.held.drain(..) {
             let _ = responder.send(result.map_err(Into::into));
         }
-        Ok(())
     }
 }
 
