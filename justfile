@@ -116,16 +116,18 @@ deny:
     }
     cargo deny --all-features check --hide-inclusion-graph advisories licenses bans sources
 
+# `MSRV_TOOLCHAIN` names a linked toolchain of that version, in place of rustup's.
 # checks the crates with the minimum supported Rust version; their tests may need a newer one
 check-msrv:
     #!/usr/bin/env bash
     set -euo pipefail
     oldest=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
-    cargo "+$oldest" --version >/dev/null 2>&1 || {
+    toolchain=${MSRV_TOOLCHAIN:-$oldest}
+    [[ $(rustc "+$toolchain" --version 2>/dev/null) == "rustc $oldest."* ]] || {
         echo "Rust $oldest is missing; run: rustup toolchain install $oldest --profile minimal" >&2
         exit 1
     }
-    cargo "+$oldest" check --locked --package lessor --package lessor-raft --package lessor-raft-cli --package lessor-spec --package lessor-test \
+    cargo "+$toolchain" check --locked --package lessor --package lessor-raft --package lessor-raft-cli --package lessor-spec --package lessor-test \
         --package lessor-sim --package lessor-server --package lessor-etcd-sim --all-features --target-dir "${CARGO_TARGET_DIR:-target}/msrv"
 
 # runs the manual and the examples of a release, by default the last, against today's crates (docs/internals/releasing.md)
