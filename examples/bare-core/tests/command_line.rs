@@ -25,7 +25,7 @@ step = [
   { at = "1s", grant = { lease = 7, ttl = "60s", answer = "ok" } },
   { at = "2s", attach = { lease = 7, items = ["key"] } },
   { at = "3s", crash = { member = 1, when = "during-commit", disk_operation = 1, unsynced = "drop" } },
-  { at = "3s", revoke = { lease = 7, member = 1 } },
+  { at = "3s", revoke = { lease = 7, member = 1, answer = "unknown" } },
   { at = "4s", restart = { member = 1 } },
   { at = "6s", lookup = { lease = 7, answer = "ok" } },
 ]
