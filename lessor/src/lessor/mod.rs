@@ -357,7 +357,7 @@ impl Lessor {
             && !(self.is_listed_by_expiry() && self.table.by_expiry().is_some());
         // Due immediately, even if the clock stepped back.
         let order = (by_id || by_expiry).then_some(Instant::ZERO);
-        let next = if self.primary { expired } else { self.recovery_timeout() };
+        let next = expired.or_else(|| self.recovery_timeout());
         next.into_iter().chain(checkpoint).chain(order).min()
     }
 
