@@ -1,5 +1,5 @@
 //! Keeps the group's [`Ranks`] up to date. Each change is saved with the entry that causes it, so before any client
-//! hears of that entry.
+//! gets a response for that entry.
 
 use std::collections::{BTreeMap, BTreeSet};
 

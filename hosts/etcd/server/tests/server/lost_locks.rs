@@ -287,7 +287,7 @@ async fn forced_member_waits_again_after_standing_back() {
     forced.spawn().logged("member started").await;
     eventually(async || forced.http("GET /health", "").await.1.contains("both run")).await;
     kill_all(&mut old[1..]).await;
-    // The cause of the wait outlasts the process that has met the contender.
+    // The cause of the wait outlasts the process that has met the old cluster.
     forced.signal("TERM").await;
     forced.spawn().logged(WAITS).await;
     let (contender, _) = lock(&session(&native[..1], DAY).await).await.unwrap();
