@@ -12,7 +12,7 @@ use super::plain::failure;
 
 /// Serves a request that has no origin, or an allowed one. An origin that equals the `Host` is no exception, because a
 /// page can point its own name at this server.
-pub(super) async fn guard(
+pub(crate) async fn guard(
     allowed: &[String],
     request: Request<Body>,
     serve: impl AsyncFnOnce(Request<Body>) -> Response<Body>,

@@ -17,7 +17,7 @@ use crate::service::{ETCD_VERSION, Service};
 
 pub(crate) mod call;
 mod cluster;
-mod cors;
+pub(crate) mod cors;
 mod grpc;
 pub(crate) mod handler;
 mod maintenance;

@@ -11,6 +11,8 @@ use self::unused::Treatment;
 pub(crate) use self::values::duration;
 
 mod args;
+#[cfg(test)]
+mod cors_fuzzer;
 mod file;
 mod unused;
 mod values;
