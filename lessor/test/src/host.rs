@@ -14,14 +14,16 @@ pub type HostError = Box<dyn std::error::Error + Send + Sync>;
 ///
 /// The host may block on its files, which must be in the directory that it is given. It must read no clock, and must not
 /// sleep. A kill or a power cut drops it, and nothing that it writes or responds from then on counts.
-pub trait Host: Sized {
+pub trait Host {
     /// Starts the process from what `directory` holds, which is nothing at first. Use `config` for the core: its
     /// checkpoint interval is short, so that checkpoints occur. Each start may have a clock with another origin.
     ///
     /// # Errors
     ///
     /// If the host cannot recover.
-    fn start(now: Instant, config: &Config, directory: &Path) -> Result<Self, HostError>;
+    fn start(now: Instant, config: &Config, directory: &Path) -> Result<Self, HostError>
+    where
+        Self: Sized;
 
     /// Runs one turn of the loop: handles the calls, of which there may be none, and the timers that are due. A call may
     /// be answered in a later turn.
@@ -35,7 +37,10 @@ pub trait Host: Sized {
     fn deadline(&self) -> Option<Instant>;
 
     /// What the host promises. The default is everything but a standby.
-    fn guarantees() -> Guarantees {
+    fn guarantees() -> Guarantees
+    where
+        Self: Sized,
+    {
         Guarantees::default()
     }
 

@@ -9,7 +9,7 @@ use super::{RESPONSE, Run, Stop, is_not_primary};
 use crate::call::Answer;
 use crate::failure::Violation;
 use crate::history::{self, Interval};
-use crate::{Host, RequestKind, lock};
+use crate::{RequestKind, lock};
 
 pub(super) const NO_LEASES: &str = "no lease";
 
@@ -24,7 +24,7 @@ pub(super) struct Pending {
     pub(super) must_be_served: bool,
 }
 
-impl<H: Host> Run<H> {
+impl Run<'_> {
     /// Sends a request, and returns its response once the host has answered all.
     pub(super) fn call(
         &mut self,

@@ -1,10 +1,11 @@
 //! Runs the steps of a test.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use lessor::{Config, Item, LeaseId, Request, RequestError, Response, Ttl};
+use lessor::{Config, Instant, Item, LeaseId, Request, RequestError, Response, Ttl};
 
 use self::calls::Pending;
 use self::process::Process;
@@ -13,7 +14,7 @@ use crate::failure::{Property, Violation};
 use crate::history::moment;
 use crate::judge::Judge;
 use crate::transcript::Recorder;
-use crate::{Directory, Failure, Guarantees, Host, Step, Transcript};
+use crate::{Directory, Failure, Guarantees, Host, HostError, Step, Transcript};
 
 mod calls;
 mod process;
@@ -47,7 +48,18 @@ pub(crate) const NO_FSYNC: &str = "No fsync was seen. If the code does sync, it 
 ///
 /// If no temporary directory can be written.
 pub fn check<H: Host>(steps: &[Step]) -> Result<Transcript, Failure> {
-    let mut run = Run::<H>::new();
+    let start: Start<'_> = |now, config, directory| Ok(Box::new(H::start(now, config, directory)?));
+    check_erased(std::any::type_name::<H>(), Run::new(start, H::guarantees()), steps)
+}
+
+/// The runner does not know the host's type, so that a test does not compile it again for each host.
+type Start<'h> = fn(Instant, &Config, &Path) -> Result<Box<dyn Host + 'h>, HostError>;
+
+fn check_erased(
+    host: &'static str,
+    mut run: Run<'_>,
+    steps: &[Step],
+) -> Result<Transcript, Failure> {
     #[cfg(feature = "tracing")]
     let _captured = run.recorder.capture();
     let result = run.take_all(steps);
@@ -68,16 +80,11 @@ pub fn check<H: Host>(steps: &[Step]) -> Result<Transcript, Failure> {
     let Some(mut violation) = violation else { return Ok(transcript) };
     violation.message = run.recorder.stable(&violation.message);
     let note = lacks_fsync.then_some(NO_FSYNC);
-    Err(Failure {
-        violation,
-        note,
-        transcript,
-        host: std::any::type_name::<H>(),
-        steps: steps.to_vec(),
-    })
+    Err(Failure { violation, note, transcript, host, steps: steps.to_vec() })
 }
 
-struct Run<H> {
+struct Run<'h> {
+    start_host: Start<'h>,
     config: Config,
     guarantees: Guarantees,
     directory: Directory,
@@ -86,7 +93,7 @@ struct Run<H> {
     /// What the clock of a new process shows.
     origin: Duration,
     /// One process, or two with a standby. `None` while it is down.
-    processes: Vec<Option<Process<H>>>,
+    processes: Vec<Option<Process<'h>>>,
     /// The process that served last, and the one that had the last turn.
     primary: usize,
     active: usize,
@@ -125,14 +132,14 @@ impl From<Violation> for Stop {
     }
 }
 
-impl<H: Host> Run<H> {
-    fn new() -> Self {
+impl<'h> Run<'h> {
+    fn new(start_host: Start<'h>, guarantees: Guarantees) -> Self {
         let config = Config::default().with_checkpoint_interval(Duration::from_secs(3));
-        let guarantees = H::guarantees();
         let directory = Directory::new().expect("a temporary directory can be created");
         Self {
             judge: Judge::new(config.clone(), guarantees.is_durable()),
             recorder: Recorder::new(&directory.path()),
+            start_host,
             config,
             guarantees,
             directory,

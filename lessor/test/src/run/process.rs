@@ -13,8 +13,8 @@ const BUSY_TURNS: u32 = 16;
 /// How many turns in a row a host may ask for at once, to do its work in chunks.
 const EAGER_TURNS: u32 = 1_000;
 
-pub(super) struct Process<H> {
-    host: H,
+pub(super) struct Process<'h> {
+    host: Box<dyn Host + 'h>,
     /// The true time of the start, and what the clock showed then.
     started: Duration,
     origin: Duration,
@@ -24,7 +24,7 @@ pub(super) struct Process<H> {
     timer: Option<Instant>,
 }
 
-impl<H: Host> Process<H> {
+impl Process<'_> {
     pub(super) fn clock(&self, now: Duration) -> Instant {
         Instant::ZERO.saturating_add(self.origin + (now - self.started))
     }
@@ -36,7 +36,7 @@ impl<H: Host> Process<H> {
     }
 }
 
-impl<H: Host> Run<H> {
+impl Run<'_> {
     pub(super) fn start(&mut self, process: usize) -> Result<(), Stop> {
         let Self { origin, now: started, .. } = *self;
         let clock = if origin.is_zero() {
@@ -47,7 +47,7 @@ impl<H: Host> Run<H> {
         self.recorder.push(started, format_args!("{} starts{clock}", self.name(process)));
         self.active = process;
         let now = Instant::ZERO.saturating_add(origin);
-        let started_host = caught(|| H::start(now, &self.config, &self.directory.path()));
+        let started_host = caught(|| (self.start_host)(now, &self.config, &self.directory.path()));
         let result = started_host.map(|host| {
             let replies = Replies::new(&self.directory);
             let timer = host.deadline().filter(|at| *at > now);
@@ -84,7 +84,7 @@ impl<H: Host> Run<H> {
 
     /// Runs the turn of the earliest deadline, and returns whether there is one up to `end`.
     pub(super) fn next_turn(&mut self, end: Duration) -> Result<bool, Stop> {
-        let deadline = |(number, process): (usize, &Option<Process<H>>)| {
+        let deadline = |(number, process): (usize, &Option<Process<'_>>)| {
             Some((process.as_ref()?.deadline()?, number))
         };
         let next = self.processes.iter().enumerate().filter_map(deadline).min();

@@ -5,14 +5,13 @@ use std::time::Duration;
 use lessor::Request;
 
 use super::{RESPONSE, Run, Stop, is_not_primary};
-use crate::Host;
 use crate::failure::Violation;
 
 /// How long the host may be without a primary, and how often the clients try meanwhile.
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
-impl<H: Host> Run<H> {
+impl Run<'_> {
     /// Starts the processes that are down. A standby takes over before its killed primary returns.
     pub(super) fn start_all(&mut self) -> Result<(), Stop> {
         if self.processes.iter().all(Option::is_none) {
