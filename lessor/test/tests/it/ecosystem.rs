@@ -92,7 +92,7 @@ fn tracing_is_shown_on_request() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 32, rng_seed: prop::test_runner::RngSeed::Fixed(0), failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 32, ..test_support::seeds::proptest_config() })]
 
     #[test]
     fn own_mix_of_steps(steps in prop::collection::vec(lessor_test::step(grants()), 0..10)) {
