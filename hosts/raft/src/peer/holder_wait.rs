@@ -22,6 +22,8 @@ pub(crate) struct HolderWait {
     pub(crate) waited: Option<Duration>,
     /// The value of `waited` in the last batch.
     pub(super) saved: Option<Duration>,
+    /// The last batch that starts the wait again.
+    restart_batch: u64,
 }
 
 impl HolderWait {
@@ -78,7 +80,9 @@ impl Peer {
 
     /// Why this member has no leader, if it waits for something other than an election.
     pub(super) fn wait(&self) -> Option<Wait> {
-        if self.known_leader().is_some() {
+        // An operator may restart a member as soon as it reports a wait, and the next process must wait too.
+        let is_saved = self.persistence.is_durable(self.founding.holders.restart_batch);
+        if self.known_leader().is_some() || !is_saved {
             return None;
         }
         let absent = self.absent_founders();
@@ -97,6 +101,9 @@ impl Peer {
         let wait = &mut self.founding.holders;
         if std::mem::replace(&mut wait.saved, wait.waited) != wait.waited {
             self.persistence.write().waited = Some(wait.waited);
+            if wait.waited == Some(Duration::ZERO) {
+                wait.restart_batch = self.persistence.required();
+            }
         }
     }
 }
