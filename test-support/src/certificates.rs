@@ -14,6 +14,14 @@ pub struct Identity {
     pub key: KeyPair,
 }
 
+impl Identity {
+    /// The key and the certificate in one PEM text.
+    #[must_use]
+    pub fn pem(&self) -> String {
+        self.key.serialize_pem() + &self.certificate.pem()
+    }
+}
+
 /// An authority with this common name. Without a parent it signs its own certificate.
 pub fn authority(name: &str, parent: Option<&Authority>) -> Authority {
     let mut parameters = CertificateParams::default();

@@ -6,8 +6,6 @@ mod acceptor;
 pub(crate) mod activity;
 mod admission;
 mod caller;
-#[cfg(all(test, feature = "tls"))]
-mod caller_fuzzer;
 pub(crate) mod describe;
 mod dialer;
 pub(crate) mod frame;

@@ -44,7 +44,7 @@ fn issue_for(
         it.distinguished_name.push(DnType::CommonName, name);
         it.distinguished_name.push(DnType::OrganizationName, "member");
     });
-    identity.key.serialize_pem() + &identity.certificate.pem()
+    identity.pem()
 }
 
 /// A client of the peer port at `peer`, with this key and certificate.

@@ -9,10 +9,10 @@ use test_support::certificates::ExtendedKeyUsagePurpose::{self, ClientAuth, Serv
 use test_support::certificates::{Authority, authority, issue};
 use test_support::fuzz::{Case, Fuzzer, when};
 
-use super::caller::{Caller, Credential};
-use super::dialer::{Dialer, Source};
-use super::handshake::{Endpoint, Hello};
-use super::platform::TokioPlatform;
+use crate::transport::caller::{Caller, Credential};
+use crate::transport::dialer::{Dialer, Source};
+use crate::transport::handshake::{Endpoint, Hello};
+use crate::transport::platform::TokioPlatform;
 use crate::{Security, Tls};
 
 const FUZZER: Fuzzer = Fuzzer {
@@ -138,7 +138,7 @@ fn load(root: &Authority, path: &Path, hosts: &[&str], usages: &[ExtendedKeyUsag
     let identity = issue(root, hosts, |it| it.extended_key_usages = usages.into());
     let authorities = path.with_extension("ca");
     std::fs::write(&authorities, root.pem()).unwrap();
-    std::fs::write(path, identity.key.serialize_pem() + &identity.certificate.pem()).unwrap();
+    std::fs::write(path, identity.pem()).unwrap();
     Tls::load(authorities, path, path).unwrap()
 }
 
