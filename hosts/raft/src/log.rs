@@ -259,8 +259,8 @@ impl<R: Runtime, T: Transport> RaftLog<R, T> {
                 Ask::Status(reply) => drop(reply.send(Ok(peer.status()))),
             },
             (from, message) = self.transport.recv() => {
-                let handled = if self.transport.is_last_sender_stranger() {
-                    peer.handle_stranger(from, &message)
+                let handled = if self.transport.is_last_sender_untrusted() {
+                    peer.handle_untrusted(from, &message)
                 } else {
                     #[cfg(feature = "metrics")]
                     self.metrics.traffic(from).received.increment(message.len() as u64);

@@ -29,7 +29,7 @@ impl Peer {
     /// # Errors
     ///
     /// Why this member must stop.
-    pub(crate) fn handle_stranger(
+    pub(crate) fn handle_untrusted(
         &mut self,
         from: MemberId,
         bytes: &[u8],

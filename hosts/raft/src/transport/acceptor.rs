@@ -11,7 +11,7 @@ use tokio::task::yield_now;
 use tracing::warn;
 
 use super::admission::{Admission, Class, Slot};
-use super::caller::{Caller, STRANGER};
+use super::caller::{Caller, UNTRUSTED};
 use super::dialer::Dialer;
 use super::frame::Connection;
 use super::handshake::{ANY_MEMBER, Callee, Hello};
@@ -36,8 +36,8 @@ pub(super) struct Acceptor {
 pub(super) enum Inbound {
     /// A message, with the address that its sender gave.
     Message(Vec<u8>, Arc<str>),
-    /// The same from a [stranger](Caller::is_stranger).
-    Stranger(Vec<u8>, Arc<str>),
+    /// The same from an [untrusted](Caller::is_untrusted) caller.
+    Untrusted(Vec<u8>, Arc<str>),
     /// A member has connected, and gave this as its address.
     Address(String),
 }
@@ -107,8 +107,8 @@ impl Acceptor {
         slot: &Slot,
     ) {
         slot.set_class(match hello.is_rpc {
-            // Strangers must not evict the connections of members.
-            _ if caller.is_stranger() => Class::Admin,
+            // Untrusted callers must not evict the connections of members.
+            _ if caller.is_untrusted() => Class::Admin,
             true if hello.is_admin() => Class::Admin,
             true => Class::Forwarding,
             false => Class::Lane,
@@ -120,11 +120,11 @@ impl Acceptor {
         let Connection { mut reader, mut writer } = connection;
         let recv_loop = async {
             let address = Arc::<str>::from(&*hello.address);
-            while caller.is_stranger() {
+            while caller.is_untrusted() {
                 let Ok(message) = reader.next().await else { return };
-                let inbound = if caller.is_stranger() {
-                    self.log_refusal(format!("member {} at {address:?}: {STRANGER}", hello.from));
-                    Inbound::Stranger(message, address.clone())
+                let inbound = if caller.is_untrusted() {
+                    self.log_refusal(format!("member {} at {address:?}: {UNTRUSTED}", hello.from));
+                    Inbound::Untrusted(message, address.clone())
                 } else {
                     slot.set_class(Class::Lane);
                     Inbound::Message(message, address.clone())

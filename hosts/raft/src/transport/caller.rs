@@ -4,8 +4,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::dialer::Dialer;
 
-/// Why a stranger's call or message is refused.
-pub(super) const STRANGER: &str = "clients and peers share an authority, and the certificate names no member's host; \
+/// Why an untrusted caller's call or message is refused.
+pub(super) const UNTRUSTED: &str = "clients and peers share an authority, and the certificate names no member's host; \
     for `lessor-raft` use a member's certificate, for a member list its address in --initial-cluster here, or set \
     --peer-cert-allowed-cn or --peer-cert-allowed-hostname";
 
@@ -50,9 +50,9 @@ impl<'a> Caller<'a> {
         Self { credential, dialer, is_known: AtomicBool::new(false) }
     }
 
-    /// Whether the caller may be a client. A joiner connects before it is added, so a stranger can become known, and
-    /// then stays so.
-    pub(super) fn is_stranger(&self) -> bool {
+    /// Whether the caller may be a client. A joiner connects before it is added, so an untrusted caller can become
+    /// known, and then stays so.
+    pub(super) fn is_untrusted(&self) -> bool {
         let is_known =
             self.is_known.load(Ordering::Relaxed) || self.credential.is_peer(self.dialer);
         self.is_known.store(is_known, Ordering::Relaxed);

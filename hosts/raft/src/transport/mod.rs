@@ -49,7 +49,7 @@ pub trait Transport: Send + 'static {
 
     /// Whether the last message may come from a client instead of a member. Not a stable API.
     #[doc(hidden)]
-    fn is_last_sender_stranger(&self) -> bool {
+    fn is_last_sender_untrusted(&self) -> bool {
         false
     }
 

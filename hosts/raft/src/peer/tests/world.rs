@@ -110,7 +110,7 @@ pub(super) struct World {
     pub(super) origins: BTreeMap<u64, Origin>,
     /// The members at whose addresses another group runs, and the messages that were sent there.
     pub(super) foreign: Vec<u64>,
-    /// Whether clients have certificates of the peers' authority, so that foreign members count as strangers.
+    /// Whether clients have certificates of the peers' authority, so that foreign members are untrusted.
     pub(super) shares_authority: bool,
     pub(super) outbound: Vec<Packet>,
     /// The member that neither sends nor receives.
@@ -425,8 +425,8 @@ impl World {
         else {
             return;
         };
-        let is_stranger = self.shares_authority && self.foreign.contains(from);
-        let handle = if is_stranger { Peer::handle_stranger } else { Peer::handle_message };
+        let is_untrusted = self.shares_authority && self.foreign.contains(from);
+        let handle = if is_untrusted { Peer::handle_untrusted } else { Peer::handle_message };
         match handle(&mut machine.peer, MemberId(*from), bytes) {
             Ok(()) => self.with(*to, |_| {}),
             Err(error) => drop(self.ended.insert(*to, error.to_string())),

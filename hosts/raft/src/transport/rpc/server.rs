@@ -19,7 +19,7 @@ use crate::knobs;
 use crate::storage::backup::BackupSource;
 use crate::storage::spool::Spool;
 use crate::transport::admission::Slot;
-use crate::transport::caller::{Caller, STRANGER};
+use crate::transport::caller::{Caller, UNTRUSTED};
 use crate::transport::frame::Connection;
 use crate::transport::platform::{Platform, run_blocking};
 
@@ -87,8 +87,8 @@ async fn dispatch(
     is_operator: bool,
 ) -> Reply {
     // A joiner needs the status and the roster before it is added.
-    if !matches!(call, Call::Status | Call::Roster) && caller.is_stranger() {
-        return Reply::Forbidden(STRANGER.to_owned());
+    if !matches!(call, Call::Status | Call::Roster) && caller.is_untrusted() {
+        return Reply::Forbidden(UNTRUSTED.to_owned());
     }
     if let Some(why) = service.and_then(|service| service.admin_refusal)
         && !is_always_served(&call, is_operator)

@@ -18,7 +18,7 @@ use crate::{Security, Tls};
 const FUZZER: Fuzzer = Fuzzer {
     seeds: 20,
     steps: 20,
-    situations: &["a stranger becomes known", "a known host is forgotten"],
+    situations: &["a caller becomes known", "a known host is forgotten"],
 };
 /// The member's certificate names the first host, but its address may have another.
 const HOSTS: [&str; 4] = ["own.test", "other.test", "third.test", "10.0.0.1"];
@@ -119,7 +119,7 @@ async fn run(case: &mut Case<Step>) {
         for (position, (caller, standing)) in callers.iter_mut().enumerate() {
             match standing {
                 Standing::Waiting(hosts) if !hosts.is_disjoint(&known) => {
-                    case.reach("a stranger becomes known", step == Step::Learn);
+                    case.reach("a caller becomes known", step == Step::Learn);
                     *standing = Standing::Known(hosts.clone());
                 }
                 Standing::Known(hosts) => {
@@ -127,8 +127,8 @@ async fn run(case: &mut Case<Step>) {
                 }
                 Standing::Peer | Standing::Client | Standing::Waiting(_) => {}
             }
-            let is_stranger = matches!(standing, Standing::Client | Standing::Waiting(_));
-            assert_eq!(caller.is_stranger(), is_stranger, "caller {position} is {standing:?}");
+            let is_untrusted = matches!(standing, Standing::Client | Standing::Waiting(_));
+            assert_eq!(caller.is_untrusted(), is_untrusted, "caller {position} is {standing:?}");
         }
     }
 }
