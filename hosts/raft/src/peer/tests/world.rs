@@ -238,6 +238,7 @@ impl World {
         while let Some(output) = self.machine(member).peer.poll_output().unwrap() {
             self.execute(member, output);
         }
+        self.assert_wait_is_durable(member);
         let peer = &self.machines[&member].peer;
         peer.check();
         if self.end > end && peer.leads() {
@@ -249,6 +250,18 @@ impl World {
                 is_quorum(&voters) || is_quorum(&peer.voters().members.voters),
                 "expected entry {index} on a quorum of {voters:?} when member {member} commits it, but only {:?} have saved it",
                 Vec::from_iter(voters.iter().filter(has))
+            );
+        }
+    }
+
+    /// An operator may restart a member as soon as it reports a wait.
+    fn assert_wait_is_durable(&self, member: u64) {
+        let Machine { settings, log, peer, durable, .. } = &self.machines[&member];
+        if let Some(wait) = peer.wait().filter(|_| peer.waits_for_holders()) {
+            let origin = self.origins.get(&member).copied();
+            assert!(
+                self.setup.open(settings, origin, log, *durable).waits_for_holders(),
+                "expected member {member} to report only a saved wait, but a restart would end: {wait}"
             );
         }
     }
