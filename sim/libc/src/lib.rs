@@ -27,6 +27,11 @@
 //! The kernel delivers to a socket pair within the `write`, and only one thread of a simulation runs at a time. So
 //! readiness is deterministic. All `unsafe` code of the published crates is in this crate.
 #![cfg(target_os = "linux")]
+#![allow(
+    unknown_lints,
+    invalid_runtime_symbol_definitions,
+    reason = "from Rust 1.99 on, this lint denies an `open` that is not variadic"
+)]
 
 #[cfg(feature = "process")]
 mod descriptors;
