@@ -130,6 +130,16 @@ check-msrv:
     cargo "+$toolchain" check --locked --package lessor --package lessor-raft --package lessor-raft-cli --package lessor-spec --package lessor-test \
         --package lessor-sim --package lessor-server --package lessor-etcd-sim --all-features --target-dir "${CARGO_TARGET_DIR:-target}/msrv"
 
+# `NEWEST_TOOLCHAIN` names a linked toolchain, in place of rustup's stable one.
+# checks the crates with the newest Rust, which must give no warning
+check-newest:
+    #!/usr/bin/env bash
+    set -euo pipefail
+    toolchain=${NEWEST_TOOLCHAIN:-stable}
+    rustc "+$toolchain" --version
+    cargo "+$toolchain" check --locked --workspace --all-targets --target-dir "${CARGO_TARGET_DIR:-target}/newest" \
+        --config 'target."cfg(all())".rustflags=["-D", "warnings"]'
+
 # runs the manual and the examples of a release, by default the last, against today's crates (docs/internals/releasing.md)
 programs of=last_release:
     .ci/programs {{ of }}

@@ -85,7 +85,7 @@ overrides! {
         real();
     }
 
-    // Linux passes variadic integers as it does fixed ones.
+    // `mode` is variadic; see `HAS_OVERRIDES`.
     fn open as real(path: *const c_char, flags: c_int, mode: c_uint) -> c_int {
         opened(libc::AT_FDCWD, path, flags, || real(path, flags, mode))
     }

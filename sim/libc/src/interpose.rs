@@ -7,10 +7,33 @@ use libc::{c_int, c_void};
 /// An error number of the system.
 pub type Errno = c_int;
 
+/// Whether this program has the overrides.
+///
+/// They find libc's own functions by `dlsym`, which a static program and Miri lack. They also
+/// define variadic functions with fixed arguments, which only some architectures pass alike.
+/// `overrides!` repeats the condition, because an attribute cannot read a constant.
+pub const HAS_OVERRIDES: bool = cfg!(all(
+    not(any(miri, target_feature = "crt-static")),
+    any(
+        target_arch = "x86_64",
+        target_arch = "x86",
+        target_arch = "aarch64",
+        target_arch = "arm",
+        target_arch = "riscv64"
+    )
+));
+
 /// Defines a function of libc. In its body, the name after `as` calls libc's own.
 macro_rules! overrides {
     ($(fn $name:ident as $real:ident($($argument:ident: $type:ty),*) -> $result:ty $body:block)*) => {$(
-        #[unsafe(no_mangle)]
+        #[cfg_attr(
+            all(
+                not(any(miri, target_feature = "crt-static")),
+                any(target_arch = "x86_64", target_arch = "x86", target_arch = "aarch64", target_arch = "arm", target_arch = "riscv64")
+            ),
+            unsafe(no_mangle)
+        )]
+        #[allow(dead_code, reason = "without its symbol, nothing calls the function")]
         unsafe extern "C" fn $name($($argument: $type),*) -> $result {
             static REAL: std::sync::atomic::AtomicPtr<libc::c_void> = std::sync::atomic::AtomicPtr::new(std::ptr::null_mut());
             let address = crate::interpose::next(&REAL, concat!(stringify!($name), "\0"));

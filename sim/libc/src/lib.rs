@@ -54,7 +54,7 @@ mod wire;
 
 #[cfg(feature = "process")]
 pub use self::descriptors::{Reservation, is_out_of_descriptors, reserve_descriptors};
-pub use self::interpose::Errno;
+pub use self::interpose::{Errno, HAS_OVERRIDES};
 #[cfg(feature = "process")]
 pub use self::options::{KeepAlive, Timeouts};
 #[cfg(feature = "process")]

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 
+use crate::HAS_OVERRIDES;
 use crate::socket::{Attempt, Backlog, Sockets};
 use crate::wire::Wires;
 
@@ -67,6 +68,12 @@ impl Process {
     /// A process without sockets.
     #[must_use]
     pub fn new(settings: Settings) -> Arc<Self> {
+        if !HAS_OVERRIDES {
+            panic!(
+                "a simulated process would reach the real network, because this program cannot override libc; \
+                link it dynamically, for x86, Arm or RISC-V"
+            );
+        }
         let wires = Arc::new(Wires::new(settings.waker.clone()));
         Arc::new(Self {
             settings,

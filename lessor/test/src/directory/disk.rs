@@ -8,7 +8,7 @@ use std::os::unix::fs::{MetadataExt as _, symlink};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
-use lessor_sim_libc::{Errno, FileCall, Run, Watch, unwatched};
+use lessor_sim_libc::{Errno, FileCall, HAS_OVERRIDES, Run, Watch, unwatched};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
 
@@ -73,7 +73,7 @@ enum Entry {
 
 impl Disk {
     pub(super) fn is_supported() -> bool {
-        Path::new("/proc/self/fd").exists()
+        HAS_OVERRIDES && Path::new("/proc/self/fd").exists()
     }
 
     /// Models a directory whose content is durable.

@@ -34,8 +34,9 @@ mod watcher;
 /// `sync` count too. A cut keeps or loses each other sector of 512 bytes, each change of a length and each change of a
 /// name. A rename is atomic.
 ///
-/// It sees the calls of libc, so an fsync by a raw system call or by io_uring does not count. That needs Linux with
-/// glibc. Elsewhere a cut [loses nothing](Self::can_cut_power), and one line on stderr says so.
+/// It sees the calls of libc, so an fsync by a raw system call or by io_uring does not count. That needs Linux on
+/// x86, Arm or RISC-V, and a dynamically linked glibc. Elsewhere, and under Miri, a cut
+/// [loses nothing](Self::can_cut_power), and one line on stderr says so.
 ///
 /// ```
 /// let directory = lessor_test::Directory::new()?;
@@ -123,7 +124,7 @@ impl Directory {
         lock(&directory.0.state).disk.watch(&directory.0);
         if !directory.can_cut_power() {
             static SAID: Once = Once::new();
-            let text = "lessor-test: power cuts need Linux with glibc and /proc, so here they lose no data";
+            let text = "lessor-test: power cuts need Linux on x86, Arm or RISC-V, /proc and a dynamically linked glibc, so here they lose no data";
             // `eprintln!` would be captured by the test harness.
             SAID.call_once(|| drop(writeln!(io::stderr(), "{text}")));
         }

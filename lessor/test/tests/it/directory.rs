@@ -180,3 +180,13 @@ fn lock_ends_with_the_last_descriptor_of_this_process() {
     child.wait().unwrap();
     assert!(is_kept && is_released, "{is_kept}, {is_released}");
 }
+
+/// `just release` also runs this test in a static program.
+#[test]
+fn cut_loses_data_unless_libc_is_static() {
+    let is_static = cfg!(target_feature = "crt-static");
+    assert_eq!(Directory::new().unwrap().can_cut_power(), !is_static);
+    let (content, losses) = after_cut(0, |path| fs::write(path, "7").unwrap());
+    assert_eq!(content.unwrap() == b"7", is_static);
+    assert_eq!(losses.is_empty(), is_static);
+}
