@@ -31,6 +31,16 @@ struct Inner {
     failure: Mutex<Option<io::Error>>,
 }
 
+/// Closing the descriptor would not end its lock while a child process has a copy, as each has
+/// until its `exec`. So a refused file is unlocked here; redb unlocks one that it has opened.
+impl Drop for Inner {
+    fn drop(&mut self) {
+        if !self.locks.get_mut().unwrap_or_else(PoisonError::into_inner).is_empty() {
+            let _ = self.file.content.close();
+        }
+    }
+}
+
 type Range = (Bound<u64>, Bound<u64>);
 
 /// redb's header holds the IDs and checksums of the last two transactions, so it is unique to each

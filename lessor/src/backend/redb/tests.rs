@@ -158,3 +158,17 @@ proptest! {
         prop_assert!(disk.bytes() == original, "the file has changed");
     }
 }
+
+#[test]
+fn refused_file_is_unlocked_while_a_child_has_its_descriptor() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("leases.redb");
+    fs::write(&path, [7; BLOCK]).unwrap();
+    let inherited = fs::File::options().read(true).write(true).open(&path).unwrap();
+    let file = OpenFile::of(inherited.try_clone().unwrap()).unwrap();
+    let file = StoreFile::new(file, &path).unwrap();
+    assert!(matches!(open::probe(&file, &path), Err(BackendError::Foreign { .. })));
+    assert!(matches!(RedbBackend::open(&path), Err(BackendError::Locked { .. })));
+    drop(file);
+    assert!(matches!(RedbBackend::open(&path), Err(BackendError::Foreign { .. })));
+}
