@@ -1,9 +1,10 @@
 //! What a test needs from the machine. A check that cannot run prints a line, and the gate counts those.
 #![expect(clippy::disallowed_methods, reason = "machines differ")]
 
-use std::env;
 use std::io::Write as _;
 use std::process::Command;
+use std::time::Duration;
+use std::{env, fs, thread};
 
 /// Reports a check that cannot run here.
 pub fn skip(reason: &str) {
@@ -50,7 +51,35 @@ pub fn has_open_files(count: usize) -> bool {
 }
 
 /// Sends a signal such as `TERM` through the shell, because small systems have no program `kill`.
+/// With `STOP`, it returns only when the process has stopped, which `kill` does not wait for.
 pub fn signal(name: &str, process: &str) {
     let status = Command::new("sh").args(["-c", r#"kill -s "$0" "$1""#, name, process]).status();
     assert!(status.expect("sh runs").success(), "cannot send {name} to {process}");
+    while name == "STOP" && has_running_thread(process) {
+        thread::sleep(Duration::from_millis(1));
+    }
+}
+
+/// Always false on a system without `/proc`.
+fn has_running_thread(process: &str) -> bool {
+    let threads = fs::read_dir(format!("/proc/{process}/task")).into_iter().flatten().flatten();
+    let mut stats = threads.flat_map(|thread| fs::read_to_string(thread.path().join("stat")));
+    // The state follows the thread's name, which is in parentheses.
+    stats.any(|stat| stat.rsplit_once(") ").is_some_and(|(_, it)| !it.starts_with(['T', 'Z', 'X'])))
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stop_waits_for_the_process() {
+        let mut child = Command::new("sleep").arg("600").spawn().unwrap();
+        let process = child.id().to_string();
+        assert!(has_running_thread(&process));
+        signal("STOP", &process);
+        let is_running = has_running_thread(&process);
+        child.kill().and_then(|()| child.wait()).unwrap();
+        assert!(!is_running);
+    }
 }
