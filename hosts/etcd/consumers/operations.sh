@@ -157,6 +157,9 @@ step_upgrade() {
     expect 'attached keys\(\[kept\]\)' ctl lease timetolive --keys "$lease"
     await 60 'one hash' has_one_hash
     upgrade_recovered_member
+    # The members of this test have TLS, with one authority and with two.
+    LESSOR_SERVER_RELEASED=$(realpath "$release") cargo test --locked --workspace --test server -- shared_authority::rolling_upgrade |
+        grep '^test .*rolling_upgrade.* ok$'
     echo "upgrade: from ${RELEASE_PROGRAMS:-$RELEASE} with no lease lost; $(grep ^handovers "$work/workload.log" | tail -n 1)"
 }
 

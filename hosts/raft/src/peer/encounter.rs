@@ -6,7 +6,7 @@ use raft::INVALID_ID;
 use super::ranks::rank_without;
 use super::verdict::{Encounter, Relation, Side, Verdict, decide};
 use super::{Output, Peer, Tick};
-use crate::codec::{self, Card, Envelope, Notice};
+use crate::codec::{Card, Envelope, Notice};
 use crate::identity::{Mismatch, Standing};
 use crate::rank::Rank;
 use crate::{RaftError, is_replacement_id};
@@ -23,30 +23,6 @@ pub(super) struct Dispute {
 }
 
 impl Peer {
-    /// Handles a message whose sender may be a client, and so is never accepted. A recovered member has forgotten the
-    /// hosts of its old group, but must meet that group, or both would serve.
-    ///
-    /// # Errors
-    ///
-    /// Why this member must stop.
-    pub(crate) fn handle_untrusted(
-        &mut self,
-        from: MemberId,
-        bytes: &[u8],
-    ) -> Result<(), RaftError> {
-        if let Some(envelope) = codec::decode(bytes)
-            && let Some(card) = &envelope.card
-            && self.founding.lineage.descends_from(&envelope.stores, &card.lineage)
-            && let Err(mismatch) =
-                self.outbox.stores.compare(self.settings.member.0, from.0, &envelope.stores)
-            && self.relation(&envelope, card, mismatch) == Some(Relation::Older)
-        {
-            // The mismatch makes this a refusal.
-            self.admit(from, &envelope)?;
-        }
-        Ok(())
-    }
-
     /// Handles a message that does not fit this member's stores, and tells its sender.
     pub(super) fn refuse(
         &mut self,

@@ -11,7 +11,7 @@ use tokio::task::yield_now;
 use tracing::warn;
 
 use super::admission::{Admission, Class, Slot};
-use super::caller::{Caller, UNTRUSTED};
+use super::caller::Credential;
 use super::dialer::Dialer;
 use super::frame::Connection;
 use super::handshake::{ANY_MEMBER, Callee, Hello};
@@ -36,8 +36,6 @@ pub(super) struct Acceptor {
 pub(super) enum Inbound {
     /// A message, with the address that its sender gave.
     Message(Vec<u8>, Arc<str>),
-    /// The same from an [untrusted](Caller::is_untrusted) caller.
-    Untrusted(Vec<u8>, Arc<str>),
     /// A member has connected, and gave this as its address.
     Address(String),
 }
@@ -88,14 +86,13 @@ impl Acceptor {
             |why| self.log_refusal(why),
         );
         let Ok((connection, hello, credential)) = accept.await else { return };
-        let caller = Caller::new(credential, &self.dialer);
         // The handshake may have come before this member knew its store.
         let is_misdirected =
             async { own.callee.is_none() && !hello.is_for(*self.store.wait().await) };
         tokio::select! {
             biased;
             true = is_misdirected => {}
-            () = self.serve_accepted(connection, &hello, &caller, &slot) => {}
+            () = self.serve_accepted(connection, &hello, &credential, &slot) => {}
         }
     }
 
@@ -103,34 +100,22 @@ impl Acceptor {
         &self,
         connection: Connection,
         hello: &Hello,
-        caller: &Caller<'_>,
+        credential: &Credential,
         slot: &Slot,
     ) {
         slot.set_class(match hello.is_rpc {
-            // Untrusted callers must not evict the connections of members.
-            _ if caller.is_untrusted() => Class::Admin,
             true if hello.is_admin() => Class::Admin,
             true => Class::Forwarding,
             false => Class::Lane,
         });
         if hello.is_rpc {
-            return server::serve(connection, &self.service, slot, caller, hello.is_operator())
+            let is_trusted = credential.is_trusted(hello, &self.dialer);
+            return server::serve(connection, &self.service, slot, is_trusted, hello.is_operator())
                 .await;
         }
         let Connection { mut reader, mut writer } = connection;
         let recv_loop = async {
             let address = Arc::<str>::from(&*hello.address);
-            while caller.is_untrusted() {
-                let Ok(message) = reader.next().await else { return };
-                let inbound = if caller.is_untrusted() {
-                    self.log_refusal(format!("member {} at {address:?}: {UNTRUSTED}", hello.from));
-                    Inbound::Untrusted(message, address.clone())
-                } else {
-                    slot.set_class(Class::Lane);
-                    Inbound::Message(message, address.clone())
-                };
-                let Ok(()) = self.inbox.send((hello.from, inbound)).await else { return };
-            }
             // A sender that takes this member for another is not to be dialled.
             let mut next = if hello.to == ANY_MEMBER {
                 reader.next().await.map(|message| Inbound::Message(message, address.clone()))

@@ -37,7 +37,7 @@ pub(super) struct Occupant {
 }
 
 /// Where an address is from, in the order in which they are dialled. The handshake verifies who responds.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Source {
     LastWorking,
     /// The configured address precedes those that the member gives, because it may be a tunnel that only this host has.
@@ -134,11 +134,15 @@ impl Dialer {
         }
     }
 
-    /// Returns the addresses of all members, including this one.
+    /// Returns the configured and the replicated addresses of all members, including this one. The
+    /// other sources are left out, because any caller can announce an address.
     #[cfg(feature = "tls")]
-    pub(super) fn all_addresses(&self) -> Vec<String> {
+    pub(super) fn listed_addresses(&self) -> Vec<String> {
         let addresses = lock(&self.addresses);
-        addresses.values().flat_map(BTreeMap::values).chain([&self.own.address]).cloned().collect()
+        let listed = addresses.values().flatten().filter_map(|(source, address)| {
+            matches!(source, Source::Configured | Source::Replicated).then_some(address)
+        });
+        listed.chain([&self.own.address]).cloned().collect()
     }
 
     /// Returns the member's distinct addresses, the preferred one first.

@@ -47,12 +47,6 @@ pub trait Transport: Send + 'static {
         self.send(to, message);
     }
 
-    /// Whether the last message may come from a client instead of a member. Not a stable API.
-    #[doc(hidden)]
-    fn is_last_sender_untrusted(&self) -> bool {
-        false
-    }
-
     /// Notes that the last message did come from this member. Not a stable API.
     #[doc(hidden)]
     fn accept_last_sender(&mut self, member: MemberId) {

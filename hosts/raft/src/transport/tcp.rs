@@ -32,7 +32,6 @@ pub struct Tcp {
     inbox: mpsc::Receiver<(MemberId, Inbound)>,
     /// The address of the last message's sender.
     last_sender: Arc<str>,
-    is_last_sender_untrusted: bool,
     outsiders: Outsiders,
     /// The last unverified address that was logged for each member.
     claimed: BTreeMap<MemberId, String>,
@@ -96,7 +95,6 @@ impl Tcp {
             idle: BTreeSet::new(),
             inbox,
             last_sender: Arc::default(),
-            is_last_sender_untrusted: false,
             outsiders: Outsiders::default(),
             claimed: BTreeMap::new(),
             own_store,
@@ -187,9 +185,8 @@ impl Transport for Tcp {
     async fn recv(&mut self) -> (MemberId, Vec<u8>) {
         loop {
             let Some((from, inbound)) = self.inbox.recv().await else { return pending().await };
-            self.is_last_sender_untrusted = matches!(inbound, Inbound::Untrusted(..));
             match inbound {
-                Inbound::Message(message, address) | Inbound::Untrusted(message, address) => {
+                Inbound::Message(message, address) => {
                     self.last_sender = address;
                     return (from, message);
                 }
@@ -202,10 +199,6 @@ impl Transport for Tcp {
         // This host may be able to reach the sender only at a configured address.
         self.send(to, message.clone());
         self.outsiders.send(&self.dialer, to, &self.last_sender, message);
-    }
-
-    fn is_last_sender_untrusted(&self) -> bool {
-        self.is_last_sender_untrusted
     }
 
     fn accept_last_sender(&mut self, member: MemberId) {

@@ -115,7 +115,7 @@ impl Tls {
     }
 
     /// Says whether the authorities sign the certificates of clients too. If so, and there is no
-    /// [restriction](Self::restrict), a caller's certificate must name a member's host. Open connections are kept. Only
+    /// [restriction](Self::restrict), an operator's certificate must name a member's host. Open connections are kept. Only
     /// for `lessor-server`; not a stable API.
     #[doc(hidden)]
     pub fn set_shared_with_clients(&self, is_shared: bool) {

@@ -23,4 +23,5 @@ mod protocol;
 mod recovery;
 mod released;
 mod required_leader;
+mod shared_authority;
 mod tls;

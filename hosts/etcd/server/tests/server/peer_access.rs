@@ -1,25 +1,20 @@
 //! The peer port gives a caller nothing that the client port would refuse it.
 
 use lessor::MemberId;
-use lessor_raft::{Admin, AdminError, Security, Tls};
+use lessor_raft::{Admin, AdminError, Security, Tcp, Tls};
 use test_support::certificates::{self, Authority, DnType, ExtendedKeyUsagePurpose};
 use test_support::ports::free_address;
 use test_support::timing;
 
 use self::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
-use crate::bystanders::{assert_serve, start_all};
-use crate::cluster::put;
-use crate::pasts::{JOIN, kill_all};
 use crate::process::{Server, eventually};
 use crate::recovery::file;
 
-/// What a member logs when it refuses a call or a message.
-const REFUSAL: &str = "names no member's host";
-const FILES: &str = "--cert-file member --key-file member --trusted-ca-file clients \
+pub(crate) const FILES: &str = "--cert-file member --key-file member --trusted-ca-file clients \
     --peer-cert-file member --peer-key-file member --peer-trusted-ca-file peers";
 
 /// Every authority has the same name, so that only signatures tell them apart.
-fn authority(parent: Option<&Authority>) -> Authority {
+pub(crate) fn authority(parent: Option<&Authority>) -> Authority {
     certificates::authority("authority", parent)
 }
 
@@ -29,7 +24,11 @@ fn issue(authority: &Authority, name: &str) -> String {
 }
 
 /// The same for these hosts alone.
-fn issue_at(authority: &Authority, hosts: &[&str], usages: &[ExtendedKeyUsagePurpose]) -> String {
+pub(crate) fn issue_at(
+    authority: &Authority,
+    hosts: &[&str],
+    usages: &[ExtendedKeyUsagePurpose],
+) -> String {
     issue_for(authority, "member", hosts, usages)
 }
 
@@ -48,7 +47,7 @@ fn issue_for(
 }
 
 /// A client of the peer port at `peer`, with this key and certificate.
-fn admin(server: &Server, peer: &str, identity: &str) -> Admin {
+pub(crate) fn admin(server: &Server, peer: &str, identity: &str) -> Admin {
     write(server, "caller", identity);
     let [peers, own] = ["peers", "caller"].map(|name| file(server, name));
     let security = Security::Tls(Tls::load(peers, &own, &own).unwrap());
@@ -56,7 +55,7 @@ fn admin(server: &Server, peer: &str, identity: &str) -> Admin {
 }
 
 /// Whether the member hands out its store. Any failure but a refusal is retried.
-async fn downloads(admin: &Admin) -> bool {
+pub(crate) async fn downloads(admin: &Admin) -> bool {
     let download = async || match admin.download().await {
         Ok(_) => Some(true),
         Err(AdminError::Forbidden(_)) => Some(false),
@@ -65,7 +64,7 @@ async fn downloads(admin: &Admin) -> bool {
     timing::eventually("a backup or its refusal", download).await
 }
 
-fn write(server: &Server, name: &str, text: &str) {
+pub(crate) fn write(server: &Server, name: &str, text: &str) {
     let [new, path] = ["new", name].map(|name| server.directory.path().join(name));
     std::fs::write(&new, text).and_then(|()| std::fs::rename(new, path)).unwrap();
 }
@@ -168,6 +167,38 @@ async fn shared_authority_needs_a_members_host() {
     }
 }
 
+/// Any caller can open a member's connection, and give its own host as its address.
+#[tokio::test]
+async fn announced_host_is_no_members_host() {
+    let root = authority(None);
+    let (mut server, peer) = prepare(&root, "--name 1");
+    server.spawn().ready().await;
+    let client = admin(&server, &peer, &issue_at(&root, &["localhost"], &[]));
+    let [peers, own] = ["peers", "caller"].map(|name| file(&server, name));
+    let security = Security::Tls(Tls::load(peers, &own, &own).unwrap());
+    let listen = free_address();
+    let address = listen.replace("127.0.0.1", "localhost");
+    let others = [(MemberId(1), peer)];
+    let _posing =
+        Tcp::bind(security, "leases", MemberId(9), &listen, &address, others).await.unwrap();
+    // The server logs this when it has dialled the announced address.
+    server.logged("member=9").await;
+    assert!(!downloads(&client).await);
+}
+
+#[tokio::test]
+async fn client_learns_no_store_id() {
+    let root = authority(None);
+    let (mut server, peer) = prepare(&root, "");
+    server.spawn().ready().await;
+    let roster = async |host| {
+        let caller = admin(&server, &peer, &issue_at(&root, &[host], &[]));
+        format!("{:?}", timing::eventually("a roster", async || caller.roster().await.ok()).await)
+    };
+    assert!(roster("client.test").await.contains("stores: []"));
+    assert!(!roster("127.0.0.1").await.contains("stores: []"));
+}
+
 #[tokio::test]
 async fn allowed_name_needs_no_members_host() {
     let root = authority(None);
@@ -217,121 +248,4 @@ async fn authorities_are_compared_at_each_reload() {
         reload("clients", authority(parent).pem(), "clients").await;
         assert_eq!(downloads(&caller).await, parent.is_none());
     }
-}
-
-/// Members with one authority for clients and peers. Each certificate names only its member's host.
-struct Cluster {
-    root: Authority,
-    peers: Vec<String>,
-}
-
-impl Cluster {
-    fn new(hosts: &[&str]) -> Self {
-        let peers = hosts.iter().map(|host| free_address().replace("127.0.0.1", host)).collect();
-        Self { root: authority(None), peers }
-    }
-
-    /// A member that lists the first `size` members. It serves the test's client without TLS.
-    fn member(&self, id: usize, size: usize, flags: &str) -> Server {
-        let list =
-            self.peers[..size].iter().zip(1..).map(|(peer, id)| format!("{id}=https://{peer}"));
-        let (host, port) = self.peers[id - 1].split_once(':').unwrap();
-        let flags = format!(
-            "{FILES} --name {id} --data-dir . --listen-peer-urls https://127.0.0.1:{port} \
-            --listen-client-http-urls https://{} --initial-cluster {} {flags}",
-            free_address(),
-            Vec::from_iter(list).join(",")
-        );
-        let server = Server::new("http", &flags);
-        ["peers", "clients"].iter().for_each(|name| write(&server, name, &self.root.pem()));
-        write(&server, "member", &issue_at(&self.root, &[host], &[]));
-        server
-    }
-
-    async fn start(&self, size: usize) -> Vec<Server> {
-        let mut servers = Vec::from_iter((1..=size).map(|id| self.member(id, size, "")));
-        start_all(&mut servers).await;
-        put(&servers[0], "a", "", 0).await;
-        servers
-    }
-
-    /// Adds a member as `lessor-raft member add` does.
-    async fn add(&self, first: &Server, id: usize) {
-        let admin = admin(first, &self.peers[0], &issue_at(&self.root, &["127.0.0.1"], &[]));
-        let member = MemberId(id as u64);
-        eventually(async || {
-            admin.promote().await.is_ok()
-                && admin.register(member, &self.peers[id - 1]).await.is_ok()
-                && admin.add(member).await.is_ok()
-        })
-        .await;
-    }
-}
-
-#[tokio::test]
-async fn joiner_at_a_new_host() {
-    let cluster = Cluster::new(&["127.0.0.1", "127.0.0.1", "127.0.0.1", "localhost"]);
-    let mut servers = cluster.start(3).await;
-    servers[2].signal("TERM").await;
-    servers.push(cluster.member(4, 4, JOIN));
-    servers[3].spawn().logged("member started").await;
-    cluster.add(&servers[0], 4).await;
-    servers[3].ready().await;
-    assert_eq!(servers[0].times_logged(REFUSAL), 0);
-    let operator = issue_at(&cluster.root, &["localhost"], &[]);
-    let joiner = admin(&servers[3], &cluster.peers[3], &operator);
-    eventually(async || joiner.promote().await.is_ok()).await;
-
-    // Member 3 has never heard of its leader, and is needed for the quorum from now on.
-    servers[2].spawn().ready().await;
-    servers.remove(0).signal("TERM").await;
-    assert_serve(&servers, 1).await;
-
-    // No list of members 2 and 3 has the new host, so they have it from their stores.
-    kill_all(&mut servers).await;
-    start_all(&mut servers).await;
-    assert_serve(&servers, 1).await;
-}
-
-#[tokio::test]
-async fn member_at_an_unknown_host() {
-    let mut cluster = Cluster::new(&["127.0.0.1"; 3]);
-    let mut servers = cluster.start(3).await;
-    servers[2].signal("TERM").await;
-    cluster.peers[2] = free_address().replace("127.0.0.1", "localhost");
-    let flags = cluster.member(3, 3, "").arguments[2..].join(" ");
-    write(&servers[2], "member", &issue_at(&cluster.root, &["localhost"], &[]));
-    servers[2].respawn(&flags);
-    for server in &servers[..2] {
-        server.logged(REFUSAL).await;
-    }
-    assert_serve(&servers[..2], 1).await;
-    let first = admin(&servers[0], &cluster.peers[0], &issue(&cluster.root, "operator"));
-    let roster = timing::eventually("a roster", async || first.roster().await.ok()).await;
-    assert_eq!(roster.at(&cluster.peers[2]), None);
-    assert_eq!(servers[2].times_logged("ready to serve"), 0);
-
-    // A certificate that names the old host too lets the member move.
-    servers[2].signal("TERM").await;
-    write(&servers[2], "member", &issue_at(&cluster.root, &["localhost", "127.0.0.1"], &[]));
-    servers[2].spawn().ready().await;
-    assert_serve(&servers, 1).await;
-}
-
-/// A forced member knows no host of its old cluster, which must still give way to it.
-#[tokio::test]
-async fn old_cluster_meets_the_forced_member() {
-    let cluster = Cluster::new(&["127.0.0.1", "localhost", "localhost"]);
-    let mut servers = cluster.start(3).await;
-    assert_serve(&servers, 1).await;
-    kill_all(&mut servers).await;
-    let flags = cluster.member(1, 1, "--force-new-cluster").arguments[2..].join(" ");
-    servers[0].respawn(&flags).ready().await;
-    put(&servers[0], "ab", "", 0).await;
-    servers[1..].iter_mut().for_each(|old| _ = old.spawn());
-    for old in &mut servers[1..] {
-        old.logged("by a recovered one").await;
-        assert_eq!(old.exit().await.code(), Some(1));
-    }
-    assert_serve(&servers[..1], 2).await;
 }

@@ -23,12 +23,17 @@ use tonic::{Code, Status};
 
 use crate::client::Client;
 
+const PROGRAM: &str = env!("CARGO_BIN_EXE_lessor-server");
+
 pub(crate) struct Server {
     pub(crate) address: String,
     pub(crate) client: Client,
     pub(crate) arguments: Vec<String>,
     pub(crate) directory: TempDir,
     pub(crate) variables: Vec<(String, String)>,
+    pub(crate) program: String,
+    /// A script that runs before each start, in a mount namespace of the server's own.
+    pub(crate) mounts: Option<&'static str>,
     /// The log output of the latest process.
     log: Arc<Mutex<String>>,
     child: Option<Child>,
@@ -36,29 +41,36 @@ pub(crate) struct Server {
 }
 
 pub(crate) fn command(directory: &Path) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_lessor-server"));
+    let mut command = Command::new(PROGRAM);
     command.current_dir(directory).env_clear().kill_on_drop(true);
     command
+}
+
+/// Returns a command that runs the server in a mount namespace of its own, after the shell has run `script` there.
+fn in_namespace(directory: &Path, script: &str, program: &str) -> Command {
+    let mut command = Command::new("unshare");
+    command.args(["-rm", "sh", "-c", &format!("{script} && exec \"$0\" \"$@\""), program]);
+    command.current_dir(directory).env_clear().kill_on_drop(true);
+    command
+}
+
+/// Whether this user can run `script` in a mount namespace. Reports a skip if not.
+pub(crate) async fn can_mount(directory: &Path, script: &str) -> bool {
+    let status = in_namespace(directory, script, "true").status().await;
+    let has_run = status.is_ok_and(|status| status.success());
+    if !has_run {
+        machine::skip("this user cannot mount a file system");
+    }
+    has_run
 }
 
 /// Returns a command that runs the server on a tmpfs of 256 MiB, after the shell has run `prepare` there. Returns
 /// `None` if this user cannot mount a tmpfs.
 #[cfg(target_os = "linux")]
 pub(crate) async fn on_small_disk(directory: &Path, prepare: &str) -> Option<Command> {
-    let script = format!(
-        "mkdir -p disk && mount -t tmpfs -o size=256m none disk && cd disk && {prepare} && exec \"$0\" \"$@\""
-    );
-    let command = |program| {
-        let mut command = Command::new("unshare");
-        command.args(["-rm", "sh", "-c", &script, program]);
-        command.current_dir(directory).env_clear().kill_on_drop(true);
-        command
-    };
-    if !command("true").status().await.is_ok_and(|status| status.success()) {
-        machine::skip("this user cannot mount a tmpfs");
-        return None;
-    }
-    Some(command(env!("CARGO_BIN_EXE_lessor-server")))
+    let script =
+        format!("mkdir -p disk && mount -t tmpfs -o size=256m none disk && cd disk && {prepare}");
+    can_mount(directory, &script).await.then(|| in_namespace(directory, &script, PROGRAM))
 }
 
 impl Server {
@@ -78,11 +90,26 @@ impl Server {
         // Only the tests of the wait after a recovery sit through it.
         let variables = vec![("LESSOR_LOCK_TTL".to_owned(), "0".to_owned())];
         let log = Arc::default();
-        Self { address, client, arguments, directory, variables, log, child: None, ready: None }
+        Self {
+            address,
+            client,
+            arguments,
+            directory,
+            variables,
+            program: PROGRAM.to_owned(),
+            mounts: None,
+            log,
+            child: None,
+            ready: None,
+        }
     }
 
     pub(crate) fn spawn(&mut self) -> &mut Self {
-        self.spawn_with(command(self.directory.path()))
+        let directory = self.directory.path();
+        self.spawn_with(match self.mounts {
+            Some(script) => in_namespace(directory, script, &self.program),
+            None => command(directory),
+        })
     }
 
     pub(crate) fn spawn_with(&mut self, mut command: Command) -> &mut Self {

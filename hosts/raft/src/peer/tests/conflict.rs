@@ -125,7 +125,6 @@ impl Conflict {
         let holder_wait = case.pick(&[0, 0, 6 * timeout]);
         let mut new = World::bootstrap(Setup { holder_wait, ..setup }, &[], case.bits());
         new.foreign = old.running();
-        new.shares_authority = case.one_in(3);
         let founders = &[RECOVERED, PARTNER][..case.pick(&[1, 1, 1, 2])];
         case.say(|| {
             format!(

@@ -110,8 +110,6 @@ pub(super) struct World {
     pub(super) origins: BTreeMap<u64, Origin>,
     /// The members at whose addresses another group runs, and the messages that were sent there.
     pub(super) foreign: Vec<u64>,
-    /// Whether clients have certificates of the peers' authority, so that foreign members are untrusted.
-    pub(super) shares_authority: bool,
     pub(super) outbound: Vec<Packet>,
     /// The member that neither sends nor receives.
     pub(super) cut_off: Option<u64>,
@@ -136,7 +134,6 @@ impl World {
             network: VecDeque::new(),
             origins: BTreeMap::new(),
             foreign: Vec::new(),
-            shares_authority: false,
             outbound: Vec::new(),
             cut_off: None,
             blocked: None,
@@ -438,9 +435,7 @@ impl World {
         else {
             return;
         };
-        let is_untrusted = self.shares_authority && self.foreign.contains(from);
-        let handle = if is_untrusted { Peer::handle_untrusted } else { Peer::handle_message };
-        match handle(&mut machine.peer, MemberId(*from), bytes) {
+        match machine.peer.handle_message(MemberId(*from), bytes) {
             Ok(()) => self.with(*to, |_| {}),
             Err(error) => drop(self.ended.insert(*to, error.to_string())),
         }

@@ -19,7 +19,7 @@ use crate::knobs;
 use crate::storage::backup::BackupSource;
 use crate::storage::spool::Spool;
 use crate::transport::admission::Slot;
-use crate::transport::caller::{Caller, UNTRUSTED};
+use crate::transport::caller::UNTRUSTED;
 use crate::transport::frame::Connection;
 use crate::transport::platform::{Platform, run_blocking};
 
@@ -40,7 +40,7 @@ pub(in crate::transport) async fn serve(
     Connection { reader, mut writer }: Connection,
     service: &OnceLock<Service>,
     slot: &Slot,
-    caller: &Caller<'_>,
+    is_trusted: bool,
     is_operator: bool,
 ) {
     let (replies, mut queued) = mpsc::channel(knobs::UNSENT_CALLS.get());
@@ -62,7 +62,7 @@ pub(in crate::transport) async fn serve(
                     None => return,
                     Some((id, Call::Cancel)) => cancels.remove(&id).iter().for_each(AbortHandle::abort),
                     Some((id, call)) => {
-                        let (work, cancel) = abortable(async move { (id, dispatch(service.get(), call, backup, caller, is_operator).await) });
+                        let (work, cancel) = abortable(async move { (id, dispatch(service.get(), call, backup, is_trusted, is_operator).await) });
                         cancels.insert(id, cancel);
                         // The calls share one task, whose tokio budget would make every ready call yield in turn.
                         running.push(unconstrained(work));
@@ -83,11 +83,11 @@ async fn dispatch(
     service: Option<&Service>,
     call: Call,
     backup: &OnceCell<Spool>,
-    caller: &Caller<'_>,
+    is_trusted: bool,
     is_operator: bool,
 ) -> Reply {
     // A joiner needs the status and the roster before it is added.
-    if !matches!(call, Call::Status | Call::Roster) && caller.is_untrusted() {
+    if !matches!(call, Call::Status | Call::Roster) && !is_trusted {
         return Reply::Forbidden(UNTRUSTED.to_owned());
     }
     if let Some(why) = service.and_then(|service| service.admin_refusal)
@@ -112,7 +112,12 @@ async fn dispatch(
             Reply::Changed(service.group.register(member, &address).await.map_err(Into::into))
         }
         (Call::Roster, Some(service)) => {
-            Reply::Roster(service.group.roster().await.ok().map(Into::into))
+            let mut roster = service.group.roster().await.ok();
+            // With the ID of a store, a client could pose as a member.
+            if let Some(roster) = roster.as_mut().filter(|_| !is_trusted) {
+                roster.stores.clear();
+            }
+            Reply::Roster(roster.map(Into::into))
         }
         (Call::Roster, None) => Reply::Roster(None),
         (Call::Add(_) | Call::Remove(_) | Call::Register(..), None) => {

@@ -1,6 +1,6 @@
 //! Connects callers with all kinds of certificate to one member, while its settings and its known addresses change.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -9,19 +9,22 @@ use test_support::certificates::ExtendedKeyUsagePurpose::{self, ClientAuth, Serv
 use test_support::certificates::{Authority, authority, issue};
 use test_support::fuzz::{Case, Fuzzer, when};
 
-use crate::transport::caller::{Caller, Credential};
+use crate::transport::caller::Credential;
 use crate::transport::dialer::{Dialer, Source};
-use crate::transport::handshake::{Endpoint, Hello};
+use crate::transport::handshake::{Callee, Endpoint, Hello};
 use crate::transport::platform::TokioPlatform;
 use crate::{Security, Tls};
 
 const FUZZER: Fuzzer = Fuzzer {
-    seeds: 20,
-    steps: 20,
-    situations: &["a caller becomes known", "a known host is forgotten"],
+    seeds: 30,
+    steps: 30,
+    situations: &["a listed host", "a host that is only announced", "a member at an unknown host"],
 };
 /// The member's certificate names the first host, but its address may have another.
 const HOSTS: [&str; 4] = ["own.test", "other.test", "third.test", "10.0.0.1"];
+/// Any caller can supply the last two.
+const SOURCES: [Source; 4] =
+    [Source::Configured, Source::Replicated, Source::Announced, Source::LastWorking];
 
 #[test]
 fn fuzzer() {
@@ -41,17 +44,6 @@ enum Step {
     ConnectAsOwn,
 }
 
-/// What a caller is entitled to.
-#[derive(PartialEq, Debug)]
-enum Standing {
-    Peer,
-    Client,
-    /// The caller becomes a peer once a member is at one of these hosts.
-    Waiting(BTreeSet<&'static str>),
-    /// The caller stays a peer, although no member may be at these hosts any longer.
-    Known(BTreeSet<&'static str>),
-}
-
 async fn run(case: &mut Case<Step>) {
     let directory = tempfile::tempdir().unwrap();
     let [own, other] = ["own", "other"].map(|name| directory.path().join(name));
@@ -61,10 +53,10 @@ async fn run(case: &mut Case<Step>) {
     let endpoint = Endpoint::new(Arc::new(TokioPlatform::current()), Security::None);
     let hello = Hello::of_member("leases", MemberId(1), &format!("{own_host}:2380"));
     let dialer = Dialer::new(endpoint, hello);
-    let mut peer_hosts = [None; 2];
+    let mut peer_hosts = BTreeMap::new();
     let mut is_shared = false;
     let mut is_restricted = false;
-    let mut callers = Vec::new();
+    let operator = Hello::of_admin("leases", MemberId(1));
     while let Some(step) = case.next(|offers| {
         offers.add(if is_shared { 1 } else { 6 }, Step::Share(!is_shared));
         offers.optional(when(!is_restricted, 1), Step::Restrict);
@@ -88,47 +80,53 @@ async fn run(case: &mut Case<Step>) {
                 assert!(member.reload().unwrap());
             }
             Step::Learn => {
-                let peer = case.index(peer_hosts.len());
+                let peer = MemberId(2 + case.below(2));
                 let host = case.pick(&HOSTS);
-                case.say(|| format!("  peer {peer} is at {host}"));
-                peer_hosts[peer] = Some(host);
-                dialer.learn(MemberId(2 + peer as u64), Source::Replicated, format!("{host}:2380"));
+                let source = case.pick(&SOURCES);
+                case.say(|| format!("  peer {peer} is at {host}, by {source:?}"));
+                peer_hosts.insert((peer, source), host);
+                dialer.learn(peer, source, format!("{host}:2380"));
             }
             Step::Connect => {
                 let hosts = Vec::from_iter(HOSTS.into_iter().filter(|_| case.one_in(3)));
                 let usages = case.pick(&[&[][..], &[ClientAuth], &[ClientAuth, ServerAuth]]);
-                case.say(|| format!("  for {hosts:?} and {usages:?}"));
-                let standing = if is_restricted {
-                    Standing::Peer
-                } else if usages == [ClientAuth] {
-                    Standing::Client
+                let mut hello = operator.clone();
+                hello.callee = case.one_in(4).then_some(Callee { store: 7, start: None });
+                case.say(|| format!("  for {hosts:?} and {usages:?}, to {:?}", hello.callee));
+                let names = |sources: &[Source]| {
+                    let mut known = peer_hosts.iter();
+                    known
+                        .any(|((_, source), host)| sources.contains(source) && hosts.contains(host))
+                };
+                let is_listed = hosts.contains(&own_host) || names(&SOURCES[..2]);
+                let expected = if is_restricted || usages == [ClientAuth] {
+                    is_restricted
                 } else if is_shared {
-                    Standing::Waiting(hosts.iter().copied().collect())
+                    let knows_store = hello.callee.is_some();
+                    case.reach("a listed host", is_listed && !knows_store);
+                    case.reach("a member at an unknown host", !is_listed && knows_store);
+                    case.reach(
+                        "a host that is only announced",
+                        !is_listed && !knows_store && names(&SOURCES[2..]),
+                    );
+                    is_listed || knows_store
                 } else {
-                    Standing::Peer
+                    true
                 };
                 let credential = handshake(&member, &load(&root, &other, &hosts, usages)).await;
-                callers.push((Caller::new(credential, &dialer), standing));
+                assert_eq!(
+                    credential.is_trusted(&hello, &dialer),
+                    expected,
+                    "whether the caller is trusted"
+                );
             }
             Step::ConnectAsOwn => {
                 let credential = handshake(&member, &member).await;
-                callers.push((Caller::new(credential, &dialer), Standing::Peer));
+                assert!(
+                    credential.is_trusted(&operator, &dialer),
+                    "the own certificate is untrusted"
+                );
             }
-        }
-        let known = BTreeSet::from_iter(peer_hosts.into_iter().flatten().chain([own_host]));
-        for (position, (caller, standing)) in callers.iter_mut().enumerate() {
-            match standing {
-                Standing::Waiting(hosts) if !hosts.is_disjoint(&known) => {
-                    case.reach("a caller becomes known", step == Step::Learn);
-                    *standing = Standing::Known(hosts.clone());
-                }
-                Standing::Known(hosts) => {
-                    case.reach("a known host is forgotten", hosts.is_disjoint(&known));
-                }
-                Standing::Peer | Standing::Client | Standing::Waiting(_) => {}
-            }
-            let is_untrusted = matches!(standing, Standing::Client | Standing::Waiting(_));
-            assert_eq!(caller.is_untrusted(), is_untrusted, "caller {position} is {standing:?}");
         }
     }
 }
