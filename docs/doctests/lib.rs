@@ -14,6 +14,8 @@ use lessor_raft::{Config, Group, GroupError, OpenError, Security, TlsError};
 use test_support::certificates::{authority, issue};
 use test_support::ports::free_address;
 
+// The README's `console` blocks have attributes for `.ci/tutorial`.
+#[allow(rustdoc::invalid_codeblock_attributes)]
 #[doc = include_str!("../../README.md")]
 mod readme {}
 

@@ -103,6 +103,8 @@ pub struct Config {
     /// A number that is mixed into the IDs that a [`Member`](crate::Member) picks, so that two engines pick different
     /// ones. Equal salts give equal IDs in equal terms.
     ///
+    /// The IDs are positive and below 2⁵³, so they are exact in JSON.
+    ///
     /// The IDs of a term count up from a base that is derived from the salt and the term. IDs are therefore not secret:
     /// a lessee can guess those of others. A store that is restored from an older copy repeats its terms, so a
     /// standalone engine needs a new salt each time it is opened, or it may pick an ID that a lessee still holds. A
@@ -114,7 +116,8 @@ pub struct Config {
     /// The longest TTL that guards a lock. After an announced recovery, the engine waits this long plus
     /// 2 s before it serves, so that the holders of lost locks have given up. Zero skips the wait.
     ///
-    /// Default `None`: the longest TTL of up to 300 s among the recovered leases, and at least 60 s.
+    /// Default `None`: the longest TTL among the recovered leases, and at least 60 s. A TTL of over
+    /// 300 s counts only if its lease holds or awaits a `Mutex` or an `Election`, or one of etcd's.
     #[cfg_attr(feature = "serde", serde(with = "optional_millis"))]
     pub lock_ttl: Option<Duration>,
 }

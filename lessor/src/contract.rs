@@ -295,7 +295,8 @@ impl fmt::Display for ContractViolation {
                 f,
                 "this member leads term {term} with the barrier {barrier}, but entry {older} is older than its \
                  leadership. Report the last index of earlier terms, and let a restarted leader lead only a later \
-                 term (rule `new-term`)"
+                 term (rule `new-term`). After `announce_recovery`, start a new log from one store \
+                 (docs/use/databases.md#restore-a-backup)"
             ),
             Violation::NoResignation { term } => write!(
                 f,

@@ -51,6 +51,9 @@ impl Consensus {
         for record in records {
             storage.apply(record)?;
         }
+        if applied.0 > storage.last_index()? {
+            return Err(format!("the store is at {applied}, past the log; start a new log").into());
+        }
         let mut tasks = VecDeque::new();
         // `no-gaps`: the last process may have saved a snapshot, and died before the lease store had it.
         if storage.snapshot.get_metadata().index > applied.0 {

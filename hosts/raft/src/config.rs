@@ -13,6 +13,7 @@ use crate::storage::origin::hash;
 use crate::{ClientListener, OpenError, Security};
 
 pub(crate) const DEFAULT_CACHE_BYTES: usize = 32 << 20;
+pub(crate) const DEFAULT_GROUP: &str = "leases";
 
 /// The settings of a member.
 #[derive(Clone, Debug)]
@@ -104,7 +105,7 @@ impl Config {
             path: path.as_ref().to_owned(),
             members: by_number,
             listen: None,
-            group: "leases".to_owned(),
+            group: DEFAULT_GROUP.to_owned(),
             tick: Duration::from_millis(100),
             election_ticks: 10,
             joins: false,

@@ -134,6 +134,14 @@ pub enum RaftError {
     /// This member has founded a group alone, and has taken no write. The named peer is in a group that has another store
     /// at this member's address, as when a member that the group has grown from loses its disk.
     StoreLost(MemberId),
+    /// A recovery cannot keep fencing tokens rising, because the store's index is far above the
+    /// clock, or above the index that was given in its place.
+    AheadOfClock {
+        /// The last index of the store and its log.
+        stored: LogIndex,
+        /// The microseconds since 1970, or the index that was given.
+        min_index: LogIndex,
+    },
 }
 
 impl fmt::Display for RaftError {
@@ -183,6 +191,10 @@ impl From<&RaftError> for Diagnosis {
             RaftError::NotEmpty => reconfigure(
                 "keep it, and bootstrap the group with this member alone, or restore one backup at every member",
             ),
+            RaftError::AheadOfClock { stored, .. } => reconfigure(&format!(
+                "correct this host's clock, or set --min-index or `min_index` to {}",
+                BackendError::unreached_index(*stored)
+            )),
             RaftError::Unsupported(_) => diagnosis.advise(Advice::Upgrade),
             RaftError::HostCommands(_) => diagnosis.advise(Advice::ForceWithHost),
         }
@@ -257,6 +269,7 @@ impl RaftError {
             Self::JournalNotRead
             | Self::WrongMember { .. }
             | Self::HostCommands(_)
+            | Self::AheadOfClock { .. }
             | Self::ZeroId
             | Self::ElectionTicks(_)
             | Self::NotEmpty => Remedy::Reconfigure,
@@ -297,6 +310,9 @@ impl RaftError {
             ),
             Self::HostCommands(count) => {
                 format!("its log ends with {count} commands that only its own program can apply")
+            }
+            &Self::AheadOfClock { stored, min_index } => {
+                BackendError::AheadOfClock { stored, min_index }.condition()
             }
             Self::StillServing(peer) => {
                 format!("this store was recovered, but its old group still serves at member {peer}")

@@ -259,14 +259,9 @@ impl<R: Runtime, T: Transport> RaftLog<R, T> {
                 Ask::Status(reply) => drop(reply.send(Ok(peer.status()))),
             },
             (from, message) = self.transport.recv() => {
-                let handled = if self.transport.is_last_sender_untrusted() {
-                    peer.handle_untrusted(from, &message)
-                } else {
-                    #[cfg(feature = "metrics")]
-                    self.metrics.traffic(from).received.increment(message.len() as u64);
-                    peer.handle_message(from, &message)
-                };
-                if let Err(error) = handled {
+                #[cfg(feature = "metrics")]
+                self.metrics.traffic(from).received.increment(message.len() as u64);
+                if let Err(error) = peer.handle_message(from, &message) {
                     // An unrelated group has no say in whether this store may serve.
                     if let RaftError::GroupMismatch(_) = error {
                         return Err(error);

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::{fmt, io};
 
-use lessor::backend::{Backend, RedbBackend, Stored};
+use lessor::backend::{Backend, RedbBackend, Stored, index_after_recovery};
 use lessor::driver::{LogError, LogEvent};
 use lessor::{
     Command, Instant, LogIndex, Member, MemberId, MemberInput, Output, StateAt, Transaction,
@@ -16,11 +16,11 @@ use crate::bar::Bar;
 use crate::config::DEFAULT_CACHE_BYTES;
 use crate::peer::SavedLog;
 use crate::storage::backup::{self, NewFile, last_group};
-use crate::storage::disk;
 use crate::storage::files::{FileSystem, SystemFiles};
 use crate::storage::journal_file::{BesideStore, JournalFile};
 use crate::storage::origin::{Origin, hash};
 use crate::storage::ranks::Ranks;
+use crate::storage::{disk, group_name};
 use crate::transport::platform::unix_micros;
 use crate::{OpenError, RaftError, Settings, peer};
 
@@ -38,8 +38,8 @@ const MAX_MIN_INDEX: u64 = 1 << 62;
 ///
 /// # Errors
 ///
-/// [`OpenError::Backend`] or [`OpenError::Log`]. Then the store is still in its group. If the host's tables have failed
-/// after a part of the log was applied, it refuses to start until this call is repeated.
+/// [`OpenError::Backend`] or [`OpenError::Log`], such as for [`RaftError::AheadOfClock`]. Then the store is still in its
+/// group. If the host's tables have failed after a part of the log was applied, it refuses to start until this call is repeated.
 pub fn leave_group(
     path: impl AsRef<Path>,
     prepare: impl FnOnce(RedbBackend) -> RedbBackend,
@@ -111,10 +111,13 @@ impl fmt::Display for Salvaged {
 ///
 /// Log indexes are fencing tokens, so choose one that the lost group never reached. The time in microseconds since 1970
 /// is safe, even if the same backup is restored twice, as long as the group makes under a million changes a second.
+/// If the backup has reached `min_index`, a minute is added, for a host whose clock was faster. The index 0 keeps the
+/// backup's index.
 ///
 /// # Errors
 ///
-/// `store` exists, the backup is unreadable or corrupt, or `min_index` exceeds 2⁶². Then nothing was created.
+/// `store` exists, the backup is unreadable or corrupt, its index is [further ahead](RaftError::AheadOfClock), or
+/// `min_index` exceeds 2⁶². Then nothing was created.
 pub fn restore(
     backup: impl AsRef<Path>,
     store: impl AsRef<Path>,
@@ -247,6 +250,11 @@ impl Recovery {
         Ok((applied, log))
     }
 
+    /// The [name](crate::Config::group) of the group that a store or a backup is from.
+    pub fn group_name(&self, path: &Path) -> Result<String, OpenError> {
+        group_name::load(&open_existing(&*self.files, path)?.database()).map_err(failed(path))
+    }
+
     /// The members against whose recovery this store's group has something to lose.
     pub fn ranks_against(&self, path: &Path) -> Result<Vec<MemberId>, OpenError> {
         let ranks = Ranks::load(&open_existing(&*self.files, path)?.database());
@@ -286,6 +294,11 @@ impl Recovery {
         }
     }
 
+    fn index_after(&self, stored: LogIndex) -> Result<LogIndex, RaftError> {
+        let min_index = self.min_index;
+        index_after_recovery(stored, min_index).ok_or(RaftError::AheadOfClock { stored, min_index })
+    }
+
     /// Applies the log, advances the index and deletes the log. The last step makes all of it durable.
     fn detach(&self, mut store: Leaving<'_>) -> Result<Salvaged, LogError> {
         let parent = last_group(&store.database)?;
@@ -302,9 +315,11 @@ impl Recovery {
             let mut state = StateAt::from(store.leases.load()?);
             // The last step announces the recovery anew.
             state.snapshot.leases.retain(|row| !row.is_announcement());
+            let last = LogIndex(saved.base.0 + saved.entries.len() as u64).max(state.applied);
             let events = peer::unapplied(saved, state.applied)?;
-            // This check precedes the first commit, because a store that stays in its group must not have applied
+            // These checks precede the first commit, because a store that stays in its group must not have applied
             // uncommitted entries.
+            self.index_after(last)?;
             if let (commands @ 1.., false) = (host_commands(&events), store.applies_host_commands) {
                 return Err(RaftError::HostCommands(commands).into());
             }
@@ -320,7 +335,7 @@ impl Recovery {
         }
         let stored = store.leases.load()?;
         let kept = stored.applied;
-        let index = stored.applied.max(self.min_index);
+        let index = self.index_after(kept)?;
         advance(&mut *store.leases, &stored, index)?;
         let backup = store.is_restored.then(|| hash(&(kept, stored.digest)));
         let origin = Origin { parent, index: index.0, backup, is_advanced: index > kept };

@@ -7,6 +7,7 @@ use redb::Database;
 use tracing::warn;
 
 use crate::storage::backup::BackupSource;
+use crate::storage::group_name;
 use crate::storage::journal_file::JournalFile;
 use crate::storage::snapshot::Spools;
 use crate::transport::handshake::{Endpoint, Hello};
@@ -69,25 +70,26 @@ impl Startup {
         let request_timeout = config.leases.request_timeout;
         let forwarder = Forwarder { route: Arc::downgrade(&transport.route), request_timeout };
         let service = transport.service.clone();
-        let weak = Arc::downgrade(&database);
+        let failed = |error| OpenError::Log { path: config.path.clone(), error };
         let mut log = RaftLog::open_with_journal(
             runtime,
             transport,
-            database,
+            database.clone(),
             Some(journal),
             settings,
             config.tick,
         )
-        .map_err(|error| OpenError::Log { path: config.path.clone(), error })?
+        .map_err(failed)?
         .with_max_log_bytes(config.max_log_bytes)
         .with_request_timeout(request_timeout)
         .with_spools(spools.clone());
+        group_name::save(&database, &config.group).map_err(|error| failed(error.into()))?;
         log.founding.requires_all = config.requires_all_founders;
         log.founding.tag = config.recovery_tag;
         log.founding.is_upkeep = config.is_upkeep;
         log.founding.addresses.clone_from(&config.members);
         let store = BackupSource {
-            database: weak,
+            database: Arc::downgrade(&database),
             path: config.absolute_path(),
             spools,
             group: log.group(),

@@ -426,8 +426,12 @@ impl Core {
     /// How long the promotion after an announced recovery takes, without the setting `lock_ttl`.
     #[must_use]
     pub fn recovery_wait(&self) -> u64 {
-        let ttls = self.leases.values().map(|row| row.ttl * MILLI);
-        ttls.filter(|ttl| *ttl <= 300 * SECOND).fold(60 * SECOND, u64::max) + 2 * SECOND
+        let has_lock = |id: &LeaseId| {
+            self.items.iter().any(|(item, of)| of == id && item.key().starts_with(b"lessor.queue/"))
+        };
+        let sessions =
+            self.leases.iter().filter(|(id, row)| row.ttl * MILLI <= 300 * SECOND || has_lock(id));
+        sessions.map(|(_, row)| row.ttl * MILLI).fold(60 * SECOND, u64::max) + 2 * SECOND
     }
 
     /// Retires every lease, as the end of that wait does.

@@ -79,6 +79,25 @@ pub enum BackendError {
         /// The store's applied index.
         stored: LogIndex,
     },
+    /// A recovery was [announced](super::announce_recovery) on a store that no engine has written.
+    #[error(
+        "{}; check its path. If the copy is that old, call `announce_recovery_at`",
+        self.condition()
+    )]
+    Unused,
+    /// A recovery cannot keep fencing tokens rising, because the store's index is far above the
+    /// clock, or above the index that was given in its place. Nothing was changed.
+    #[error(
+        "{}; correct this host's clock, or call `announce_recovery_at` with {}",
+        self.condition(),
+        Self::unreached_index(*stored)
+    )]
+    AheadOfClock {
+        /// The store's applied index.
+        stored: LogIndex,
+        /// The microseconds since 1970, or the index that was given.
+        min_index: LogIndex,
+    },
     /// An error of a host's own backend, made by [`BackendError::other`].
     #[error(transparent)]
     Other(Box<dyn Error + Send + Sync>),
@@ -122,7 +141,22 @@ impl BackendError {
             Self::Locked { path } => {
                 format!("{}: the lease store is open elsewhere", path.display())
             }
+            Self::Unused => "the lease store is new, so it is no copy that was put back".into(),
+            Self::AheadOfClock { stored, min_index } => format!(
+                "fencing tokens would repeat, because the store's log index {} is ahead of {}, which is the clock in microseconds or the given index",
+                stored.0, min_index.0
+            ),
             Self::Io { .. } | Self::OutOfOrder { .. } | Self::Other(_) => self.to_string(),
         }
+    }
+
+    /// Describes the index to give after [`AheadOfClock`](Self::AheadOfClock). Not a stable API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn unreached_index(stored: LogIndex) -> String {
+        let index = stored.0.saturating_add(10_000_000_000);
+        format!(
+            "an index that was never reached, such as {index} at the first recovery of this copy"
+        )
     }
 }

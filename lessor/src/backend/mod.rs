@@ -14,7 +14,10 @@ pub use self::lock_check::LockCheck;
 pub use self::memory::MemoryBackend;
 #[cfg(feature = "tokio")]
 pub(crate) use self::recovery::RecoveryWait;
-pub use self::recovery::{announce_recovery, await_recovery};
+pub use self::recovery::{
+    MAX_CLOCK_SKEW_MICROS, announce_recovery, announce_recovery_at, await_recovery,
+    index_after_recovery,
+};
 #[cfg(feature = "redb")]
 pub use self::redb::{Files, HostTables, IsAt, OpenFile, RedbBackend};
 pub use self::retry::DeletionRetry;

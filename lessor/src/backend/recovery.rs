@@ -1,22 +1,33 @@
 //! Announces a recovery in a store, and carries out its wait there, before any member has the state.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use super::{Backend, BackendError, Stored};
+use crate::types::retirement::{default_lock_ttl, longest_session};
 use crate::{Change, Config, Effect, Instant, Lessor, LogIndex, ReplicaError, Transaction, Write};
 
-/// Announces that a store is an older copy, which may lack a lock that a client still holds. Call it once after you
-/// have put the copy back, at every member, and while no engine runs on it. It blocks.
+/// How many microseconds the clocks of two hosts may differ by, without a recovery being refused.
+#[doc(hidden)]
+pub const MAX_CLOCK_SKEW_MICROS: u64 = 60_000_000;
+
+/// Announces that a store is an older copy, which may lack a lock that a client still holds. Call
+/// it once after you have put the copy back, while no engine runs on it. It blocks.
 ///
-/// The next engine on this store first [waits](Config::lock_ttl) until such a client has given up. It then retires the
-/// leases: they keep their items for one more TTL, but cannot be renewed. The announcement is durable, so a restart
-/// during the wait goes on with it.
+/// The store's log index skips to the microseconds since 1970, so that fencing tokens keep rising.
+/// The next engine first [waits](Config::lock_ttl) until such a client has given up. It then
+/// retires the leases: they keep their items for one more TTL, but cannot be renewed. The
+/// announcement is durable, so a restart during the wait goes on with it.
+///
+/// All that happens outside the log, so **the store no longer fits its old log**, and an engine
+/// that leads that log ends with an error. `LocalLog` follows the store. With a replicated log,
+/// recover one store, and start a new log from it (`docs/use/databases.md#restore-a-backup`).
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread", start_paused = true)]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// # let directory = tempfile::tempdir()?;
 /// # let path = directory.path().join("leases.redb");
+/// # lessor::open(&path, lessor::Config::default()).await?.stop().await?;
 /// use lessor::backend::{RedbBackend, announce_recovery};
 ///
 /// announce_recovery(&mut RedbBackend::open(&path)?)?;
@@ -27,9 +38,61 @@ use crate::{Change, Config, Effect, Instant, Lessor, LogIndex, ReplicaError, Tra
 ///
 /// # Errors
 ///
-/// Those of [`Backend::load`] and [`Backend::commit`].
+/// - [`BackendError::Unused`]: the store is new, as at a misspelt path.
+/// - [`BackendError::AheadOfClock`]: the store's index is over a minute ahead of the clock.
+/// - Those of [`Backend::load`] and [`Backend::commit`].
+#[expect(clippy::disallowed_methods, reason = "`announce_recovery_at` takes any other clock")]
 pub fn announce_recovery(store: &mut (impl Backend + ?Sized)) -> Result<(), BackendError> {
-    let Stored { applied, digest, mut snapshot, .. } = store.load()?;
+    let stored = store.load()?;
+    if stored.applied == LogIndex(0) {
+        return Err(BackendError::Unused);
+    }
+    let micros = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_micros();
+    // An index of 0 would skip the check.
+    announce(store, stored, LogIndex(micros.try_into().unwrap_or(0).max(1)))
+}
+
+/// Does the same as [`announce_recovery`] with `min_index` in place of the clock, and also accepts
+/// a new store. Choose an index that no earlier engine has reached.
+///
+/// The index 0 keeps the store's index, and so its log. Fencing tokens can then repeat. Never use
+/// it on a replicated log, whose members would retire different leases.
+///
+/// # Errors
+///
+/// Those of [`announce_recovery`], except [`BackendError::Unused`].
+pub fn announce_recovery_at(
+    store: &mut (impl Backend + ?Sized),
+    min_index: LogIndex,
+) -> Result<(), BackendError> {
+    let stored = store.load()?;
+    announce(store, stored, min_index)
+}
+
+/// The index at which a store with the index `stored` goes on, or `None` if fencing tokens would
+/// repeat. Not a stable API.
+///
+/// `min_index` is usually the clock. If the store has reached it, another host's clock was faster,
+/// and the old engine may have got as far as that clock.
+#[doc(hidden)]
+#[must_use]
+pub fn index_after_recovery(stored: LogIndex, min_index: LogIndex) -> Option<LogIndex> {
+    if min_index == LogIndex(0) {
+        return Some(stored);
+    }
+    let fastest_clock = LogIndex(min_index.0.saturating_add(MAX_CLOCK_SKEW_MICROS));
+    [min_index, fastest_clock].into_iter().find(|index| *index > stored)
+}
+
+fn announce(
+    store: &mut (impl Backend + ?Sized),
+    Stored { applied: after, digest, mut snapshot, .. }: Stored,
+    min_index: LogIndex,
+) -> Result<(), BackendError> {
+    let applied = index_after_recovery(after, min_index)
+        .ok_or(BackendError::AheadOfClock { stored: after, min_index })?;
+    store.commit(Transaction { after, applied, digest, reset: false, changes: Vec::new() })?;
+    // A store expects an announcement only in a transaction that keeps its index.
     let changes = vec![Change::Write(Write::PutLease(snapshot.announce(Duration::ZERO)))];
     store.commit(Transaction { after: applied, applied, digest, reset: false, changes })
 }
@@ -46,7 +109,9 @@ pub fn await_recovery(
     config: &Config,
 ) -> Result<(), BackendError> {
     let stored = store.load()?;
-    let Some(mut wait) = RecoveryWait::new(config, &stored).map_err(BackendError::other)? else {
+    let session = longest_session(&stored.snapshot, &store.lock_holders());
+    let config = config.clone().with_lock_ttl(config.lock_ttl.unwrap_or(default_lock_ttl(session)));
+    let Some(mut wait) = RecoveryWait::new(&config, &stored).map_err(BackendError::other)? else {
         return Ok(());
     };
     wait.try_for_each(|(pause, transaction)| {

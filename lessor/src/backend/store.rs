@@ -105,6 +105,13 @@ pub trait Backend: Send + 'static {
         None
     }
 
+    /// The leases that hold or await a lock in the host's own tables, as loaded. The wait after a
+    /// recovery covers their whole TTL. Not a stable API.
+    #[doc(hidden)]
+    fn lock_holders(&self) -> Vec<LeaseId> {
+        Vec::new()
+    }
+
     /// Applies the transaction in memory, in place of a [`commit`](Self::commit), and returns whether it did. The
     /// default never does.
     ///
@@ -183,6 +190,10 @@ impl<B: Backend + ?Sized> Backend for Box<B> {
 
     fn lock_check(&mut self) -> Option<LockCheck> {
         (**self).lock_check()
+    }
+
+    fn lock_holders(&self) -> Vec<LeaseId> {
+        (**self).lock_holders()
     }
 
     fn defer(&mut self, transaction: &Transaction) -> bool {

@@ -10,8 +10,8 @@ use super::log::Log;
 use super::off_thread::OffThread;
 use super::runtime::Runtime;
 use crate::backend::{Backend, BackendError, LockCheck, RecoveryWait, Stored, Undeleted};
-use crate::types::retirement::recovery_wait;
-use crate::{Config, LogIndex, Replica, Transaction};
+use crate::types::retirement::{MAX_LOCK_TTL, default_lock_ttl, longest_session, recovery_wait};
+use crate::{Config, LeaseId, LogIndex, Replica, Transaction};
 
 /// The store of a driver that is starting.
 pub(super) struct Startup<B> {
@@ -37,18 +37,27 @@ impl<B: Backend> Startup<B> {
         let clock = runtime.unix_micros().filter(|_| log.is_volatile());
         let config =
             if clock.is_some() { config.clone().with_drawn_keys() } else { config.clone() };
-        let mut stored = self.load(runtime).await?;
-        let wait = recovery_wait(config.lock_ttl, &stored.snapshot.leases);
+        let (stored, holders) = self.load(runtime).await?;
+        let session = longest_session(&stored.snapshot, &holders);
+        let mut lock_ttl = config.lock_ttl.unwrap_or(default_lock_ttl(session));
+        let wait = recovery_wait(Some(lock_ttl), &stored.snapshot);
         let log_waits = log.set_recovery_wait(stored.applied, wait);
+        if let Some(session) = session.filter(|lease| lease.ttl > MAX_LOCK_TTL)
+            && config.lock_ttl.is_none()
+            && (log_waits || stored.snapshot.is_announced())
+        {
+            let id = session.id.get();
+            warn!(
+                target: TARGET,
+                "the wait after this recovery takes {wait:?}, because lease {id} (in hexadecimal {id:x}) has a lock and a TTL of {lock_ttl:?}; if its client has stopped, restart with a shorter --lock-ttl or `lock_ttl`"
+            );
+        }
         if log_waits {
             // The announcement stays in the store if the log cannot start.
             log.start(stored.applied).map_err(DriverError::Log)?;
-            stored = self
-                .recover(&config.clone().with_lock_ttl(Duration::ZERO), runtime, stored)
-                .await?;
-        } else {
-            stored = self.recover(&config, runtime, stored).await?;
+            lock_ttl = Duration::ZERO;
         }
+        let stored = self.recover(&config.clone().with_lock_ttl(lock_ttl), runtime, stored).await?;
         let Stored { applied: after, digest, .. } = stored;
         let applied = clock.map_or(after, |micros| after.next().max(LogIndex(micros)));
         let id_salt = config.id_salt.unwrap_or(stored.id_salt);
@@ -66,15 +75,19 @@ impl<B: Backend> Startup<B> {
         Ok(replica)
     }
 
-    async fn load(&mut self, runtime: &impl Runtime) -> Result<Stored, BackendError> {
+    /// Returns also the store's [`Backend::lock_holders`].
+    async fn load(
+        &mut self,
+        runtime: &impl Runtime,
+    ) -> Result<(Stored, Vec<LeaseId>), BackendError> {
         let load = |backend: &mut OffThread<B>, check: &mut Option<OffThread<LockCheck>>| {
             let stored = backend.load()?;
             *check = backend.lock_check().map(|check| backend.beside(check));
-            Ok((stored, backend.undeleted()))
+            Ok((stored, backend.lock_holders(), backend.undeleted()))
         };
-        let (stored, undeleted) = self.with_store(runtime, load).await?;
+        let (stored, holders, undeleted) = self.with_store(runtime, load).await?;
         self.undeleted = undeleted;
-        Ok(stored)
+        Ok((stored, holders))
     }
 
     /// Waits and retires, if the store announces a recovery. Returns what the store then has.

@@ -5,10 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use tokio::sync::{mpsc, oneshot};
 
 use super::Rejection;
+pub use crate::types::retirement::QUEUES;
 use crate::{Change, Item, LeaseId, Lessor, LogIndex, Member, Transaction, Write};
-
-/// Locks and elections keep their items under this prefix. They get an ordered index, which the lessor lacks.
-pub const QUEUES: &[u8] = b"lessor.queue/";
 
 /// What a [`Watch`](super::Watch) reports.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -53,7 +51,7 @@ pub struct Watcher {
 #[derive(Default)]
 pub(super) struct Watchers {
     persisted: LogIndex,
-    /// The items under [`QUEUES`] at that index.
+    /// The items under [`QUEUES`] at that index, in an order that the lessor lacks.
     queues: BTreeMap<Item, LeaseId>,
     starting: BTreeMap<u64, Watcher>,
     active: BTreeMap<u64, Watcher>,

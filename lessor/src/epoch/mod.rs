@@ -439,8 +439,7 @@ impl<C> EpochLessor<C> {
         // A converted backup has the epoch 0, which any log passes with its second entry.
         let epoch = state.epoch().filter(|epoch| *epoch > 0);
         self.restored = epoch.map(|epoch| Restored { epoch, behind_since: None });
-        let wait =
-            || Wait::new(recovery_wait(self.config.lock_ttl, &state.lessor.snapshot().leases));
+        let wait = || Wait::new(recovery_wait(self.config.lock_ttl, &state.lessor.snapshot()));
         self.wait = state.is_converted().then(wait);
         self.state = state;
         self.applied = 0;

@@ -381,7 +381,7 @@ impl Lessor {
         let mut recovery = None;
         for record in &snapshot.leases {
             if record.is_announcement() {
-                let length = recovery_wait(self.lock_ttl, &snapshot.leases);
+                let length = recovery_wait(self.lock_ttl, snapshot);
                 recovery = Some(Box::new(Recovery::new(record, length)));
                 continue;
             }

@@ -5,8 +5,12 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::{Leadership, Member, Outbox, Proposals, ReadIndex, Settings, SubscriberHold};
 use crate::recording::state as record;
 
-/// The state that follows a member's record from format 6 on.
 impl Member {
+    pub(crate) fn set_id_bits(&mut self, bits: u32) {
+        self.settings.id_bits = bits;
+    }
+
+    /// The state that follows a member's record from format 6 on.
     pub(crate) fn record_changes(&self) -> record::RecordChanges {
         self.outbox.record_changes()
     }
@@ -67,6 +71,7 @@ impl<'de> Deserialize<'de> for Member {
                 subscriber_timeout: record.subscriber_timeout,
                 chunk_size: record.chunk_size,
                 id_salt: record.id_salt,
+                id_bits: super::ID_BITS,
             },
             now: record.now,
             last_timeout: record.last_timeout,

@@ -224,7 +224,7 @@ impl Member {
         let mut number =
             mix(self.settings.id_salt, term).wrapping_add(self.proposals.sequence() << 1);
         loop {
-            let id = LeaseId::new((number >> 1).cast_signed());
+            let id = LeaseId::new(((number >> 1) % (1 << self.settings.id_bits)).cast_signed());
             match id.filter(|id| self.lessor.lookup(*id).is_none()) {
                 Some(id) => return id,
                 None => number = mix(number, term),

@@ -132,8 +132,8 @@ impl Last {
 }
 
 impl Writer {
-    /// What each file begins with.
-    pub const HEADER: &'static [u8] = b"lessor recording 6\n";
+    /// What each file begins with. There is no format 7, because one flipped bit would make it 5 or 6.
+    pub const HEADER: &'static [u8] = b"lessor recording 8\n";
 
     /// Creates an empty writer.
     #[must_use]
@@ -256,7 +256,7 @@ impl Writer {
 /// Reads a recording file, up to any truncation.
 #[derive(Clone, Debug)]
 pub struct Reader<'a> {
-    is_format_5: bool,
+    format: u8,
     last: Last,
     /// Whether the output embedded in the next record was already returned.
     told: bool,
@@ -271,17 +271,14 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     ///
-    /// [`FormatError`] if it is not a recording of format 5 or 6.
+    /// [`FormatError`] if it is not a recording of format 5, 6 or 8.
     pub fn new(file: &'a [u8]) -> Result<Self, FormatError> {
-        let format_5 = file.strip_prefix(b"lessor recording 5\n");
-        let rest = file.strip_prefix(Writer::HEADER).or(format_5).ok_or(FormatError)?;
-        Ok(Self {
-            is_format_5: format_5.is_some(),
-            last: Last::default(),
-            told: false,
-            block: &[],
-            rest,
-        })
+        let Some(&[digit @ (b'5' | b'6' | b'8'), b'\n', ref rest @ ..]) =
+            file.strip_prefix(b"lessor recording ")
+        else {
+            return Err(FormatError);
+        };
+        Ok(Self { format: digit - b'0', last: Last::default(), told: false, block: &[], rest })
     }
 
     /// How many bytes at the end were not read, once [`next`](Iterator::next) is `None`: zero, unless the file is
@@ -353,12 +350,16 @@ impl<'a> Reader<'a> {
 
     fn long(&mut self) -> Option<Record> {
         let (mut record, mut left) = postcard::take_from_bytes::<Record>(self.block).ok()?;
-        if let Record::Start(start) = &mut record
-            && !self.is_format_5
-        {
-            let changes;
-            (changes, left) = postcard::take_from_bytes(left).ok()?;
-            start.member.set_record_changes(changes);
+        if let Record::Start(start) = &mut record {
+            if self.format >= 6 {
+                let changes;
+                (changes, left) = postcard::take_from_bytes(left).ok()?;
+                start.member.set_record_changes(changes);
+            }
+            // A replay must generate the IDs that the recorded member has generated.
+            if self.format < 8 {
+                start.member.set_id_bits(63);
+            }
         }
         self.block = left;
         Some(match record {

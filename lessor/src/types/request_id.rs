@@ -15,6 +15,7 @@ pub struct RequestId(pub u64);
 impl RequestId {
     /// Returns the ID of this request's lease: positive, and the same on every member and in every version. The
     /// probability that two of a million random request IDs share a lease ID is below one in ten million.
+    /// That takes 63 bits, so pass such an ID through JSON as a string.
     #[must_use]
     pub const fn lease(self) -> LeaseId {
         let mut number = mix(APART, self.0);

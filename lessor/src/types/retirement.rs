@@ -9,6 +9,7 @@
 //! Until the wait is over, the store holds an *announcement*. It has the form of a lease's row, so every store keeps it
 //! and every wrapper passes it on. It is no part of the replicated state, or of the digest.
 
+use alloc::collections::BTreeSet;
 use core::time::Duration;
 
 use crate::{LeaseId, LeaseRecord, Snapshot, Ttl};
@@ -19,10 +20,13 @@ const RETIRED: u64 = 1 << 48;
 /// The bit that marks an announcement. The lower bits count the milliseconds that the engine has waited.
 const ANNOUNCED: u64 = 1 << 49;
 
+/// Locks and elections keep their items under this prefix.
+pub const QUEUES: &[u8] = b"lessor.queue/";
+
 /// A session may be newer than the recovered state, so the wait covers at least the default TTL of etcd's sessions.
 const MIN_LOCK_TTL: Ttl = Ttl::from_secs(60);
-/// Longer leases are taken for expiring keys, which must not keep the engine down.
-const MAX_LOCK_TTL: Ttl = Ttl::from_secs(300);
+/// A longer lease without a lock is taken for expiring keys, which must not keep the engine down.
+pub(crate) const MAX_LOCK_TTL: Ttl = Ttl::from_secs(300);
 /// etcd's Go client checks its deadlines once a second.
 const MARGIN: Duration = Duration::from_secs(2);
 
@@ -114,13 +118,26 @@ impl LeaseRecord {
     }
 }
 
-/// How long an engine waits before it serves these recovered leases. `lock_ttl` is the setting.
-pub(crate) fn recovery_wait(lock_ttl: Option<Duration>, leases: &[LeaseRecord]) -> Duration {
-    let ttls = leases.iter().map(|lease| lease.ttl).filter(|ttl| *ttl <= MAX_LOCK_TTL);
-    match lock_ttl.unwrap_or_else(|| ttls.fold(MIN_LOCK_TTL, Ttl::max).into()) {
+/// How long an engine waits before it serves this recovered state. `setting` is `Config::lock_ttl`.
+pub(crate) fn recovery_wait(setting: Option<Duration>, snapshot: &Snapshot) -> Duration {
+    match setting.unwrap_or_else(|| default_lock_ttl(longest_session(snapshot, &[]))) {
         Duration::ZERO => Duration::ZERO,
         lock_ttl => lock_ttl.saturating_add(MARGIN),
     }
+}
+
+/// The longest lease that guards a lock, or may have taken one since. `holders` have locks in the
+/// host's own tables.
+pub(crate) fn longest_session(snapshot: &Snapshot, holders: &[LeaseId]) -> Option<LeaseRecord> {
+    let queued = snapshot.items.iter().filter(|(item, _)| item.key().starts_with(QUEUES));
+    let holders = BTreeSet::from_iter(queued.map(|(_, lease)| lease).chain(holders));
+    let is_session =
+        |lease: &&LeaseRecord| lease.ttl <= MAX_LOCK_TTL || holders.contains(&lease.id);
+    snapshot.leases.iter().filter(is_session).max_by_key(|lease| lease.ttl).copied()
+}
+
+pub(crate) fn default_lock_ttl(longest_session: Option<LeaseRecord>) -> Duration {
+    longest_session.map_or(MIN_LOCK_TTL, |lease| lease.ttl.max(MIN_LOCK_TTL)).into()
 }
 
 fn nonzero(millis: u64) -> Option<Ttl> {

@@ -28,6 +28,8 @@ pub(crate) struct Config {
     pub(crate) client_urls: Vec<Url>,
     pub(crate) metrics_urls: Vec<Url>,
     pub(crate) has_peer_tls: bool,
+    /// Whether neither a flag nor the data directory gives the token, as after a restore.
+    pub(crate) lacks_token: bool,
     /// Whether the data directory has the token that the flags give, or that is their default.
     pub(crate) is_token_confirmed: bool,
     /// The listener for native clients.
@@ -45,6 +47,7 @@ pub(crate) struct Config {
     pub(crate) forces_new_cluster: bool,
     pub(crate) salvages: bool,
     pub(crate) keeps_revision: bool,
+    pub(crate) min_index: Option<u64>,
     pub(crate) min_revision: i64,
     /// The time between two health probes, while they succeed.
     pub(crate) probe_interval: Duration,
@@ -71,6 +74,7 @@ impl Config {
             client_urls: Vec::new(),
             metrics_urls: Vec::new(),
             has_peer_tls: false,
+            lacks_token: false,
             is_token_confirmed: false,
             native: None,
             max_connections: u32::MAX,
@@ -84,6 +88,7 @@ impl Config {
             forces_new_cluster: false,
             salvages: false,
             keeps_revision: false,
+            min_index: None,
             min_revision: 0,
             // No load balancer checks an embedded member's health, and each probe is a quorum round.
             probe_interval: Duration::from_secs(4),

@@ -18,7 +18,7 @@ pub(crate) const JOINING: &str = "joining";
 /// A marker file that exists after the member has exited as removed or superseded. It tells a service manager not to
 /// restart the member; the server never reads it.
 pub(crate) const REMOVED: &str = "removed";
-/// The file with the cluster token. Format 1 is `1`, a space, the token and a newline. Without the file, the token is the default.
+/// The file with the cluster token. Format 1 is `1`, a space, the token and a newline. Without the file, the store has the token.
 const TOKEN: &str = "cluster-token";
 const DEFAULT_TOKEN: &str = "leases";
 /// The name prefix of the temporary directories in which snapshots are made.
@@ -76,11 +76,11 @@ impl DataDir {
             .map_err(|error| format!("cannot write {}: {error}; check the disk", path.display()))
     }
 
-    /// Returns the cluster token for a start without `--initial-cluster-token`.
-    pub(crate) fn token(&self) -> Result<String, Failure> {
+    /// Returns the saved cluster token, for a start without `--initial-cluster-token`.
+    pub(crate) fn token(&self) -> Result<Option<String>, Failure> {
         let stored = if self.has(STORE)? { self.read(TOKEN)? } else { None };
-        let token = stored.as_deref().map_or(Some(DEFAULT_TOKEN), parse_token);
-        token.map(str::to_owned).ok_or_else(|| {
+        let Some(stored) = stored else { return Ok(None) };
+        parse_token(&stored).map(|token| Some(token.to_owned())).ok_or_else(|| {
             let diagnosis = Diagnosis::new("expected `1 TOKEN`").in_file(&self.path.join(TOKEN));
             Failure::new(&diagnosis.advise(Advice::SetToken), &self.path.join(STORE))
         })

@@ -59,7 +59,7 @@ impl Engine {
                 let is_alone = config.raft.members.len() == 1;
                 let least = config.min_revision;
                 store.advancing_with(Box::new(move |stored, index| {
-                    revision::after_recovery(stored, index.0, now, is_alone).max(least)
+                    revision::after_recovery(stored, index.0, now, is_alone, least)
                 }))
             }
         });

@@ -89,6 +89,11 @@ async fn prepare(config: &mut Config) -> Result<(), Failure> {
     // Check this before the ID is resolved, which would mistake a directory without a store for a new one.
     reject_orphaned_journal(&directory.files, &config.raft.path)
         .map_err(|error| remedy::of_open(&error, config))?;
+    if config.lacks_token && directory.has(STORE)? {
+        let recovery = Recovery { files: config.platform.files(), ..Recovery::new(LogIndex(0)) };
+        let token = recovery.group_name(&config.raft.path);
+        config.raft.group = token.map_err(|error| remedy::of_open(&error, config))?;
+    }
     identity::resolve(config).await?;
     if !config.data_dir.has(STORE)? {
         config.data_dir.save_token(&config.raft.group)?;
@@ -102,7 +107,8 @@ async fn prepare(config: &mut Config) -> Result<(), Failure> {
 fn force_new_cluster(config: &Config) -> Result<(), Failure> {
     warn!("--force-new-cluster: leaving the old cluster; start without this flag next time");
     // Log indexes are the native clients' fencing tokens, and the lost members may have got further.
-    let min_index = LogIndex(if config.keeps_revision { 0 } else { config.platform.unix_micros() });
+    let default = if config.keeps_revision { 0 } else { config.platform.unix_micros() };
+    let min_index = LogIndex(config.min_index.unwrap_or(default));
     let recovery =
         Recovery { files: config.platform.files(), min_index, salvages: config.salvages };
     let wrap = |store| KeyStore::new(store, Replica::new());

@@ -280,6 +280,19 @@ impl History {
         from.take_while(move |(of, _)| *of == lease).map(|(_, key)| key)
     }
 
+    /// The leases that hold or await a lock or an election. In etcd's recipes, the key of such a
+    /// lease ends with `/` and its ID in hexadecimal.
+    pub(crate) fn lock_holders(&self) -> impl Iterator<Item = i64> {
+        let named_lease = |key: &Key| {
+            let name = &key[key.iter().rposition(|byte| *byte == b'/')? + 1..];
+            i64::from_str_radix(str::from_utf8(name).ok()?, 16).ok()
+        };
+        let attached = self.live.attached.iter();
+        attached
+            .filter(move |(lease, key)| named_lease(key) == Some(*lease))
+            .map(|(lease, _)| *lease)
+    }
+
     /// Returns the lease of each attached key, so a lease with several keys is repeated.
     pub(crate) fn leases(&self) -> impl Iterator<Item = i64> {
         self.live.attached.iter().map(|(lease, _)| *lease)

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 
 use lessor::backend::{Backend, BackendError, LockCheck, Stored, Undeleted};
-use lessor::{Change, HostCommand, Item, LogIndex, StateAt, Transaction, Write};
+use lessor::{Change, HostCommand, Item, LeaseId, LogIndex, StateAt, Transaction, Write};
 use prost::Message as _;
 
 pub use self::replica::Replica;
@@ -34,7 +34,8 @@ pub struct KeyStore<B> {
     unstored: Option<Transaction>,
 }
 
-type ChooseRevision = dyn Fn(i64, LogIndex) -> i64 + Send + Sync + UnwindSafe + RefUnwindSafe;
+type ChooseRevision =
+    dyn Fn(i64, LogIndex) -> Result<i64, String> + Send + Sync + UnwindSafe + RefUnwindSafe;
 
 impl<B: Backend> KeyStore<B> {
     /// Wraps `inner`. The store fills `replica` when the engine loads it, and closes `replica` when it is dropped.
@@ -57,10 +58,13 @@ impl<B: Backend> KeyStore<B> {
     #[must_use]
     pub fn advancing_to(self, revision: i64) -> Self {
         // A restore has raised the index above all of the old cluster's, and so above its revisions.
-        self.advancing_with(Box::new(move |_, index| revision.max(index.0.try_into().unwrap_or(0))))
+        self.advancing_with(Box::new(move |_, index| {
+            Ok(revision.max(index.0.try_into().unwrap_or(0)))
+        }))
     }
 
-    /// Like [`advancing_to`](Self::advancing_to), with a function of the stored revision and index. Not a stable API.
+    /// Like [`advancing_to`](Self::advancing_to), with a function of the stored revision and index, whose error fails the
+    /// load. Not a stable API.
     #[doc(hidden)]
     #[must_use]
     pub fn advancing_with(mut self, choose: Box<ChooseRevision>) -> Self {
@@ -262,9 +266,10 @@ impl<B: Backend> Backend for KeyStore<B> {
             )?;
             self.is_loaded = true;
             if let Some(choose) = self.advance_to.take().filter(|_| stored.applied > LogIndex(0)) {
-                self.rewrite(&stored, |space| {
-                    space.advance(choose(space.history().revision(), stored.applied));
-                })?;
+                let current = self.replica.read_blocking(|_, space| space.history().revision());
+                let revision = choose(current.map_err(BackendError::other)?, stored.applied);
+                let revision = revision.map_err(BackendError::other)?;
+                self.rewrite(&stored, |space| space.advance(revision))?;
             }
         }
         Ok(stored)
@@ -284,6 +289,13 @@ impl<B: Backend> Backend for KeyStore<B> {
 
     fn lock_check(&mut self) -> Option<LockCheck> {
         self.inner.lock_check()
+    }
+
+    fn lock_holders(&self) -> Vec<LeaseId> {
+        let holders = self.replica.read_blocking(|_, space| {
+            space.history().lock_holders().filter_map(LeaseId::new).collect()
+        });
+        holders.unwrap_or_default()
     }
 
     fn defer(&mut self, transaction: &Transaction) -> bool {

@@ -27,7 +27,7 @@ pub(crate) enum Command {
         /// Reads the store of a stopped member instead
         #[arg(long, value_name = "STORE", conflicts_with = "members")]
         store: Option<PathBuf>,
-        /// Writes JSON instead of a table
+        /// Writes JSON instead of a table; a number beyond 2^53, such as a replacement's ID, is a string
         #[arg(long)]
         json: bool,
     },
@@ -103,7 +103,7 @@ pub(crate) enum MemberCommand {
     },
     /// Removes a member for good; if it leads, it hands over first
     Remove {
-        /// Its name or ID; a name that the group never had is an error
+        /// Its name or ID; one that the group never had is an error
         member: String,
         #[command(flatten)]
         leader: LeaderArgs,

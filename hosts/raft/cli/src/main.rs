@@ -32,7 +32,7 @@ async fn run(command: Command) -> Result<ExitCode, Failure> {
             let (applied, log) =
                 Recovery::new(LogIndex(0)).inspect(&store).map_err(Failure::input)?;
             if json {
-                println!("{:#}", report::store_as_json(applied, log.as_ref()));
+                println!("{:#}", report::exact(report::store_as_json(applied, log.as_ref())));
             } else {
                 println!("{}: {}", store.display(), report::store_as_text(applied, log.as_ref()));
             }
@@ -40,7 +40,7 @@ async fn run(command: Command) -> Result<ExitCode, Failure> {
         Command::Status { group, json, store: None } => {
             let found = Group::new(group).await?.statuses().await;
             if json {
-                println!("{:#}", report::as_json(&found));
+                println!("{:#}", report::exact(report::as_json(&found)));
             } else {
                 print!("{}", report::as_table(&found));
             }
@@ -63,11 +63,6 @@ async fn run(command: Command) -> Result<ExitCode, Failure> {
             let id = group.names.id(&member);
             if within(leader.timeout, SEE_STATUS, group.remove(id)).await? {
                 println!("member {id} is removed; stop it and delete its store");
-            } else if member.parse::<u64>().is_ok() {
-                // As with `Group::remove`, any ID will do, and scripts may rely on that.
-                println!(
-                    "member {id} was not in the group; check the ID with `lessor-raft status`"
-                );
             } else {
                 group.names.check_removed(&member).map_err(Failure::input)?;
                 println!("member {id} was removed already");

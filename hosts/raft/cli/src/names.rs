@@ -57,9 +57,11 @@ impl Names {
         let mut current = self.newest.iter().flat_map(|roster| &roster.members).map(|it| it.member);
         match current.find(|it| is_replacement_id(*it) && self.listed().all(|listed| listed != *it))
         {
-            Some(unnamed) if !is_listed && id == member_id(member) => Err(format!(
-                "the first ID of {member:?} is removed, but member {unnamed} may have that name now; add {member}=ADDRESS"
-            )),
+            Some(unnamed) if !is_listed && id == member_id(member) && !is_replacement_id(id) => {
+                Err(format!(
+                    "the first ID of {member:?} is removed, but member {unnamed} may have that name now; add {member}=ADDRESS"
+                ))
+            }
             _ => Ok(()),
         }
     }

@@ -94,3 +94,13 @@ pub(crate) fn store_as_json(applied: LogIndex, log: Option<&SavedLog>) -> Value 
         "barred": log.is_some_and(|log| log.bar.is_some()),
     })
 }
+
+/// Turns the numbers beyond 2^53 into strings, because JavaScript and jq would round them.
+pub(crate) fn exact(value: Value) -> Value {
+    match value {
+        Value::Number(number) if number.as_u64() > Some(1 << 53) => number.to_string().into(),
+        Value::Array(values) => values.into_iter().map(exact).collect(),
+        Value::Object(fields) => fields.into_iter().map(|(key, it)| (key, exact(it))).collect(),
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => value,
+    }
+}

@@ -6,7 +6,7 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::time::Duration;
 
-use lessor::driver::Handle;
+use lessor::driver::{Handle, Runtime as _, TokioRuntime};
 use lessor::{LeaseId, MemberId};
 use lessor_raft::{Config, Remedy, member_id};
 use serde_json::Value;
@@ -138,7 +138,8 @@ async fn replace_leader() {
             serde_json::from_str(&site.run_timely("status --json ALL").await).unwrap();
         assert_timely(status["leader"] == leader, format_args!("{command}: {status:#}"));
     }
-    assert!(site.run_timely("member remove 9 ALL").await.contains("was not in the group"));
+    assert!(site.run("member remove 9 ALL", 2).await.contains("knows no member"));
+    assert!(site.run_timely("member remove 1 ALL").await.contains("was removed already"));
     assert!(site.run("member add 1 ALL", 1).await.contains("cannot be reused"));
     first.stop().await.unwrap();
     eventually("a renew", async || second.renew(lease).await.ok()).await;
@@ -180,10 +181,19 @@ async fn replacement_keeps_member_name() {
     let added = site.run_timely(&format!("member add b {named}")).await;
     assert!(added.starts_with(&format!("member {replacement} votes\n")), "{added}");
     eventually("its address", async || group.roster().await.ok()?.at(&b).cloned()).await;
-    site.run_timely(&format!("status {named}")).await;
+    let status = site.run_timely(&format!("status --json {named}")).await;
+    let status: Value = serde_json::from_str(&status).unwrap();
+    assert_eq!(status["members"][0]["member"], member_id("a").0);
+    for id in [&status["members"][1]["member"], &status["members"][1]["status"]["member"]] {
+        assert_eq!(*id, replacement.to_string());
+    }
+    let rounded = format!("{:.0}", replacement.0 as f64 + 1024.0);
+    assert!(
+        site.run(&format!("member remove {rounded} {named}"), 2).await.contains("knows no member")
+    );
     assert!(site.run(&format!("member remove b a={a}"), 2).await.contains("add b=ADDRESS"));
-    for _ in 0..2 {
-        site.run_timely(&format!("member remove b {named}")).await;
+    for member in ["b", "b", &replacement.to_string()] {
+        site.run_timely(&format!("member remove {member} {named}")).await;
     }
     assert_eq!(group.roster().await.unwrap().members.len(), 1);
     third.stop().await.unwrap();
@@ -320,6 +330,43 @@ async fn leave_advances_the_index() {
         let unchanged = lessor::LogIndex(0);
         let index = lessor_raft::salvage(store, unchanged, |store| store).unwrap().index;
         assert_eq!(index.0 > 1 << 50, advances, "{line}: {index}");
+    }
+}
+
+/// A store is recovered on a host whose clock is fast, and then on one with the right time.
+#[tokio::test(flavor = "multi_thread")]
+async fn recovery_after_a_fast_clock() {
+    for (seconds_ahead, is_refused) in [(30, false), (86_400, true)] {
+        let site = Site::new(1);
+        let path = |name| site.directory.path().join(name);
+        let token = async || {
+            let leases = site.open(1, 1).await;
+            let lease = grant(&leases).await;
+            let token = leases.claim(lease, [lease.to_string()]).await.unwrap();
+            leases.stop().await.unwrap();
+            token
+        };
+        token().await;
+        let now = TokioRuntime::new().unix_micros().unwrap();
+        site.run(&format!("leave 1.redb --min-index {}", now + seconds_ahead * 1_000_000), 0).await;
+        token().await;
+        fs::copy(path("1.redb"), path("copy")).unwrap();
+        token().await;
+        let lost = token().await;
+        fs::remove_file(path("1.redb")).unwrap();
+
+        let mut restore = "restore copy 1.redb".to_owned();
+        if is_refused {
+            let before = site.run("status --store copy", 0).await;
+            site.run("leave copy", 2).await;
+            assert_eq!(site.run("status --store copy", 0).await, before);
+            let refusal = site.run(&restore, 2).await;
+            assert!(refusal.contains("clock") && refusal.contains("--min-index"), "{refusal}");
+            let suggested = refusal.split_once("such as ").unwrap().1.split(' ').next().unwrap();
+            restore += &format!(" --min-index {suggested}");
+        }
+        site.run(&restore, 0).await;
+        assert!(token().await > lost);
     }
 }
 

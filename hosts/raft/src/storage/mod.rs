@@ -6,6 +6,7 @@ mod bar;
 pub(crate) mod cache;
 pub(crate) mod disk;
 pub(crate) mod files;
+pub(crate) mod group_name;
 mod journal;
 pub(crate) mod journal_file;
 mod lineage;

@@ -16,7 +16,7 @@ use super::words::{self, assert_same, assert_state, list, surplus, timer};
 
 pub(super) const IDS: [i64; 8] = [i64::MIN, -1, 1, 2, 3, 4, 1 << 40, i64::MAX];
 pub(super) const ITEMS: [&str; 6] =
-    ["", "a", "b", "c", "long/enough/for/two", "long/enough/for/two words"];
+    ["", "a", "b", "lessor.queue/c", "long/enough/for/two", "long/enough/for/two words"];
 
 /// A host that checks every call against a model, a store and the proposals in flight.
 pub(super) struct Harness {
@@ -253,7 +253,8 @@ impl Harness {
             assert!(!core.is_primary(), "the core serves at {now}; expected a longer wait");
             let due = core.poll_timeout().expect("the core waits without a timer").as_nanos();
             assert!(due <= end, "the core has {}; expected one within the wait", timer(Some(due)));
-            now = Instant::from_nanos(due + lateness);
+            // A lock with a very long TTL would take too many steps.
+            now = Instant::from_nanos((due + lateness).max(end.saturating_sub(400_000_000_000)));
             core.handle_timeout(now);
         }
         self.clock = now.as_nanos();

@@ -7,11 +7,14 @@ use std::time::Duration;
 
 use flate2::read::GzDecoder;
 use lessor::backend::{
-    Backend, BackendError, MemoryBackend, RedbBackend, Stored, announce_recovery, await_recovery,
+    Backend, BackendError, MemoryBackend, RedbBackend, Stored, announce_recovery,
+    announce_recovery_at, await_recovery,
 };
+use lessor::concurrency::{Election, Mutex as Lock, Session};
 use lessor::driver::{CallError, Driver, DriverError, Handle, LocalLog, Runtime, TokioRuntime};
 use lessor::{
-    Config, Digest, Error, Item, LeaseId, LogIndex, Replica, ReplicaError, RequestId, Transaction,
+    Command, Config, Digest, Entry, Error, Item, LeaseId, LogIndex, MemberInput, Output, Proposal,
+    Replica, ReplicaError, RequestId, Role, Term, Transaction, Ttl,
 };
 use redb::{ReadableDatabase as _, TableDefinition};
 use tokio::time::{Instant, sleep, timeout};
@@ -283,7 +286,7 @@ async fn wait_hides_no_corruption() {
     store
         .commit(Transaction { after: applied, applied, digest, reset: false, changes: Vec::new() })
         .unwrap();
-    announce_recovery(&mut store).unwrap();
+    announce_recovery_at(&mut store, LogIndex(1)).unwrap();
     let opened =
         Driver::open(&Config::default(), TokioRuntime::new(), store, LocalLog::new()).await;
     assert!(matches!(opened, Err(DriverError::Digest { .. })));
@@ -301,4 +304,111 @@ async fn replica_opens_only_after_the_wait() {
     assert_eq!(open(&mut store).unwrap_err(), ReplicaError::Announced);
     await_recovery(&mut store, &config).unwrap();
     assert!(open(&mut store).unwrap().member().lessor().is_retired(id));
+}
+
+#[tokio::test]
+async fn announcement_needs_a_used_store() {
+    let directory = tempfile::tempdir().unwrap();
+    let [path, misspelt] = ["store", "stroe"].map(|name| directory.path().join(name));
+    open(&path).await.stop().await.unwrap();
+    announce_recovery(&mut RedbBackend::open(&path).unwrap()).unwrap();
+    let mut new = RedbBackend::open(&misspelt).unwrap();
+    assert!(matches!(announce_recovery(&mut new), Err(BackendError::Unused)));
+    assert_eq!(new.load().unwrap().snapshot.leases, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn recovery_after_a_start_on_a_fast_clock() {
+    for (ahead, is_refused) in [(30 * SECOND, false), (3_650 * DAY, true)] {
+        let store = Shared::default();
+        let fast = TokioRuntime::new().unix_micros().unwrap() + ahead.as_secs() * 1_000_000;
+        first_grant(SetClock(TokioRuntime::new(), Some(fast)), &store).await;
+        let mut copy = store.copy();
+        // An ordinary start accepts any clock.
+        first_grant(TokioRuntime::new(), &store).await;
+        let (_, lost) = first_grant(TokioRuntime::new(), &store).await;
+
+        let before = copy.load().unwrap();
+        let announced = announce_recovery(&mut copy);
+        assert_eq!(announced.is_err(), is_refused);
+        if let Err(error) = announced {
+            assert!(matches!(error, BackendError::AheadOfClock { .. }));
+            assert_eq!(copy.load().unwrap(), before);
+            let suggested = error.to_string().split(' ').rev().find_map(|word| word.parse().ok());
+            announce_recovery_at(&mut copy, LogIndex(suggested.unwrap())).unwrap();
+        }
+        assert!(first_grant(TokioRuntime::new(), &copy).await.1 > lost);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn wait_covers_a_long_session_with_a_lock() {
+    for (kind, wait) in [("keys", 62), ("mutex", 602), ("election", 602)] {
+        let store = Shared::default();
+        let leases = drive(TokioRuntime::new(), store.clone()).await;
+        let session = Session::new(&leases, 600 * SECOND).await.unwrap();
+        leases.attach(session.lease(), ["key"]).await.unwrap();
+        let (mutex, election) =
+            (Lock::new(&session, "a").unwrap(), Election::new(&session, "a").unwrap());
+        let _guard = if kind == "mutex" { mutex.lock().await.ok() } else { None };
+        let _leadership =
+            if kind == "election" { election.campaign("me").await.ok() } else { None };
+        let mut copy = store.copy();
+        announce_recovery(&mut copy).unwrap();
+        #[expect(clippy::disallowed_methods, reason = "the test measures the engine's wait")]
+        let started = Instant::now();
+        drive(TokioRuntime::new(), copy).await;
+        assert_eq!(started.elapsed().as_secs(), wait, "{kind}");
+    }
+}
+
+/// Starts a replica on a store, passes it these inputs, and stores its commits.
+fn replicate(store: &mut Shared, inputs: Vec<MemberInput>) -> Result<Replica, ReplicaError> {
+    let config = Config::default().with_lock_ttl(Duration::ZERO);
+    await_recovery(store, &config).unwrap();
+    let mut replica = Replica::open(&config, store.load().unwrap(), 1)?;
+    for input in inputs {
+        replica.handle_input(lessor::Instant::ZERO, input)?;
+        while let Some(output) = replica.poll_output() {
+            if let Output::Commit(transaction) = output {
+                store.commit(transaction).unwrap();
+            }
+        }
+    }
+    Ok(replica)
+}
+
+#[test]
+fn recovered_stores_refuse_their_old_log() {
+    let id = |number| LeaseId::new(number).unwrap();
+    let grant = |index: u64, term, lease| {
+        let command = Command::Grant { id: id(lease), ttl: Ttl::from_secs(10) };
+        let proposal = Some(Proposal { term: Term(term), sequence: index, command });
+        Entry { index: LogIndex(index), term: Term(term), proposal }
+    };
+    let old_log = vec![grant(1, 1, 1), grant(2, 1, 2)];
+    let leads = |barrier| MemberInput::Role(Role::Leader { term: Term(2), barrier });
+    let mut stores = [Shared::default(), Shared::default()];
+    // The first store trails by a grant.
+    for (store, entries) in stores.iter_mut().zip(1..) {
+        replicate(store, vec![MemberInput::Committed(old_log[..entries].to_vec())]).unwrap();
+        announce_recovery(store).unwrap();
+        let inputs = vec![MemberInput::Committed(old_log.clone()), leads(LogIndex(2))];
+        let Err(ReplicaError::Log(violation)) = replicate(store, inputs) else {
+            panic!("a recovered store leads its old log");
+        };
+        assert_eq!(violation.rule(), "barrier");
+    }
+
+    // As the guide says, every member gets a copy of one store, and a new log starts at its index.
+    let start = stores[1].load().unwrap().applied;
+    let members = [stores[1].copy(), stores[1].copy()].map(|mut store| {
+        let inputs = vec![
+            leads(start),
+            MemberInput::Committed(vec![Entry { proposal: None, ..grant(start.0 + 1, 2, 3) }]),
+        ];
+        replicate(&mut store, inputs).unwrap()
+    });
+    let [one, other] = members.each_ref().map(|replica| replica.member().lessor());
+    assert!(one.is_retired(id(2)) && one.digest() == other.digest());
 }

@@ -6,7 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use lessor::backend::{RedbBackend, announce_recovery};
+use lessor::backend::{
+    Backend as _, BackendError, RedbBackend, announce_recovery, announce_recovery_at,
+};
 use lessor::driver::{Driver, Handle, LocalLog, Runtime as _, TokioRuntime};
 use lessor::{Config, Error, Instant, LeaseId, LogIndex};
 use test_support::fuzz::{Case, Fuzzer, when};
@@ -14,17 +16,21 @@ use test_support::fuzz::{Case, Fuzzer, when};
 use super::recovery::SetClock;
 
 const FUZZER: Fuzzer = Fuzzer {
-    seeds: 12,
+    seeds: 24,
     steps: 30,
     situations: &[
         "`open` on a copy",
         "a clock behind the store",
+        "a recovery on a clock that is seconds behind",
+        "a refused recovery",
         "a resumed wait",
         "a retired lease",
     ],
 };
 /// No lease expires during a case, or prolongs the wait.
 const TTL: Duration = Duration::from_secs(86_400);
+/// In microseconds.
+const SECOND: u64 = 1_000_000;
 const WAIT: Duration = Duration::from_secs(62);
 /// How much of a wait a restart may repeat.
 const UNSAVED: Duration = Duration::from_secs(5);
@@ -79,7 +85,7 @@ async fn run(case: &mut Case<Step>) {
     drop(RedbBackend::open(&path).unwrap());
     let mut machine = Machine {
         path,
-        micros: case.one_in(2).then_some(1 << 40),
+        micros: case.one_in(2).then_some(1 << 50),
         engine: None,
         content: Content::default(),
         copy: None,
@@ -95,7 +101,7 @@ async fn run(case: &mut Case<Step>) {
         offers.add(when(is_up, 6), Step::Stop);
         offers.add(when(!is_up, 2), Step::Copy);
         offers.add(when(!is_up && machine.copy.is_some(), 4), Step::PutBack);
-        offers.add(when(!is_up, 1), Step::Announce);
+        offers.add(when(!is_up, 2), Step::Announce);
         offers.add(when(!is_up && machine.micros.is_some(), 1), Step::SetClockBack);
     }) {
         case.say(|| format!("{step:?}"));
@@ -126,13 +132,58 @@ impl Machine {
                 self.content = content;
             }
             Step::Announce => {
-                announce_recovery(&mut RedbBackend::open(&self.path).unwrap()).unwrap();
+                // A restore is often on another machine.
+                if case.one_in(2) {
+                    self.set_clock_back(case);
+                }
+                self.announce(case);
+            }
+            Step::SetClockBack => self.set_clock_back(case),
+        }
+    }
+
+    /// Only the file then keeps the tokens rising.
+    fn set_clock_back(&mut self, case: &Case<Step>) {
+        if let Some(micros) = &mut self.micros {
+            *micros -= case.pick(&[20 * SECOND, 20 * SECOND, 86_400 * SECOND]);
+            self.token = LogIndex(0);
+        }
+    }
+
+    /// The recovery is refused if the store is new, or over a minute ahead of the clock.
+    fn announce(&mut self, case: &Case<Step>) {
+        let mut store = RedbBackend::open(&self.path).unwrap();
+        let before = store.load().unwrap();
+        self.micros = self.micros.map(|micros| micros + SECOND);
+        let result = match self.micros {
+            Some(micros) => announce_recovery_at(&mut store, LogIndex(micros)),
+            None => announce_recovery(&mut store),
+        };
+        let is_new = self.micros.is_none() && before.applied == LogIndex(0);
+        let is_ahead = |by| self.micros.is_some_and(|micros| before.applied.0 >= micros + by);
+        let after = store.load().unwrap();
+        match result {
+            Ok(()) => {
+                assert!(!is_new && !is_ahead(60 * SECOND), "expected a refusal");
+                // The original may have gone on as far as a clock that is a minute faster.
+                let least =
+                    self.micros.map_or(0, |it| it + if is_ahead(0) { 60 * SECOND } else { 0 });
+                assert!(
+                    after.applied > before.applied && after.applied.0 >= least,
+                    "the index is {}",
+                    after.applied
+                );
+                case.reach("a recovery on a clock that is seconds behind", is_ahead(0));
                 self.content.wait = Some((WAIT, WAIT));
             }
-            Step::SetClockBack => {
-                // Only the file then keeps the tokens rising.
-                self.micros = self.micros.map(|micros| micros / 2);
-                self.token = LogIndex(0);
+            Err(error) => {
+                let is_expected = matches!(error, BackendError::Unused if is_new)
+                    || matches!(error, BackendError::AheadOfClock { .. } if is_ahead(60 * SECOND));
+                assert!(
+                    is_expected && after == before,
+                    "expected no such refusal or change: {error}"
+                );
+                case.reach("a refused recovery", !is_new);
             }
         }
     }
@@ -141,7 +192,7 @@ impl Machine {
         let Some(micros) = &mut self.micros else {
             return lessor::open(&self.path, Config::default()).await.unwrap();
         };
-        *micros += 1_000_000;
+        *micros += SECOND;
         let runtime = SetClock(TokioRuntime::new(), Some(*micros));
         let store = RedbBackend::open(&self.path).unwrap();
         let opened = Driver::open(&Config::default(), runtime, store, LocalLog::new()).await;
@@ -180,13 +231,17 @@ impl Machine {
         let engine = self.engine.as_ref().unwrap();
         let id = engine.grant(None, TTL).await.unwrap().id;
         assert!(self.ids.insert(id), "expected a new lease ID, but got an earlier one");
+        assert!(
+            (1..1 << 53).contains(&id.get()),
+            "expected an ID that a double holds, but got {id}"
+        );
         let token = engine.claim(id, [id.to_string()]).await.unwrap();
         let highest = self.token.max(self.content.token);
         assert!(token > highest, "expected a token above {highest}, but got {token}");
         self.content.leases.insert(id, false);
         self.content.token = token;
         // Tokens that are ahead of the clock come again after a copy is put back.
-        if self.micros.is_none_or(|micros| token.0 < micros + 1_000_000) {
+        if self.micros.is_none_or(|micros| token.0 < micros + SECOND) {
             self.token = token;
         }
     }

@@ -52,3 +52,25 @@ fn is_renew_served(file: &[u8]) -> bool {
     std::iter::from_fn(|| member.poll_output())
         .any(|output| matches!(output, Output::Answer { answer: Ok(_), .. }))
 }
+
+#[test]
+fn recording_has_the_width_of_its_ids() {
+    let generated = |file: &[u8]| {
+        let Some(Record::Start(start)) = Reader::new(file).unwrap().next() else { panic!() };
+        let mut member = start.member;
+        member.request(NOW, Ticket(1), Request::Grant { id: None, ttl: Ttl::from_secs(10) });
+        let Some(Output::Propose(Proposal { command: Command::Grant { id, .. }, .. })) =
+            member.poll_output()
+        else {
+            panic!("no grant is proposed")
+        };
+        id.get()
+    };
+    let wide = generated(include_bytes!("../../fixtures/recording-6.rec"));
+    assert!(wide >= 1 << 53, "{wide}");
+    for file in
+        [include_bytes!("../../fixtures/recording-8.rec"), &record_attach_in_flight(true)[..]]
+    {
+        assert_eq!(generated(file), wide % (1 << 53));
+    }
+}

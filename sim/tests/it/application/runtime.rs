@@ -295,7 +295,7 @@ fn fork_does_not_reseed_rand() {
                 Ok(())
             }
         };
-        Simulation::new(|| ()).client("a", main).seeds(0..1).run();
+        Simulation::new(|| ()).client("a", main).leave_out(["idle-client"]).seeds(0..1).run();
         Vec::from_iter(numbers.try_iter().take(101))
     };
     let unforked = draws(false);

@@ -30,7 +30,8 @@ pub(super) fn configure(
     warnings: &mut Vec<String>,
 ) -> Result<(Config, Certificates), Failure> {
     let data_dir = data_dir(&args, &*platform, warnings)?;
-    let token = args.initial_cluster_token.clone().map_or_else(|| data_dir.token(), Ok);
+    let token =
+        args.initial_cluster_token.clone().map_or_else(|| data_dir.token(), |it| Ok(Some(it)));
     let token = token.map_err(Failure::flags)?;
     with_data_dir(args, data_dir, token, platform, warnings).map_err(Failure::flags)
 }
@@ -38,7 +39,7 @@ pub(super) fn configure(
 fn with_data_dir(
     mut args: Args,
     data_dir: DataDir,
-    token: String,
+    token: Option<String>,
     platform: Arc<dyn Platform>,
     warnings: &mut Vec<String>,
 ) -> Result<(Config, Certificates), String> {
@@ -68,6 +69,12 @@ fn with_data_dir(
             "--keep-revision and --min-revision contradict each other; remove one".to_owned()
         );
     }
+    if args.min_index.is_some() && !forces_new_cluster {
+        return Err(
+            "--min-index applies only to --force-new-cluster; add that flag, or remove this one"
+                .to_owned(),
+        );
+    }
     if args.salvage && !forces_new_cluster {
         return Err(
             "--salvage takes the member out of its cluster; add --force-new-cluster, or remove it"
@@ -86,7 +93,8 @@ fn with_data_dir(
     raft.allow_insecure = args.allow_insecure;
     raft.admin_refusal = admin_refusal(&args, &raft.security);
     raft.joins = joins;
-    raft.group = token;
+    let lacks_token = token.is_none();
+    raft.group = token.unwrap_or(raft.group);
     raft.requires_all_founders = args.require_all_founders;
     raft.leases.lock_ttl = args.lock_ttl;
     raft.store = with_tables;
@@ -109,6 +117,7 @@ fn with_data_dir(
     certificates.compare_authorities();
     let config = Config {
         platform,
+        lacks_token,
         is_token_confirmed: data_dir
             .has_token(args.initial_cluster_token.as_deref())
             .unwrap_or(false),
@@ -131,6 +140,7 @@ fn with_data_dir(
         forces_new_cluster,
         salvages: args.salvage,
         keeps_revision: args.keep_revision,
+        min_index: args.min_index,
         min_revision: args.min_revision.cast_signed(),
         probe_interval: PROBE_INTERVAL,
         client_urls: args.listen_client_urls,

@@ -11,7 +11,7 @@ use serde_json::json;
 use test_support::ports::free_address;
 use test_support::timing;
 
-use crate::bystanders::{copied, start_all};
+use crate::bystanders::{copied, restored, start_all};
 use crate::cluster::{member, put};
 use crate::pasts::kill_all;
 use crate::process::{Server, eventually, is_renewed, served, within};
@@ -253,6 +253,46 @@ async fn wait_under_a_supervisor() {
     server.spawn().ready().await;
     assert_eq!(server.times_logged(WAITS), 0);
     assert!(is_renewed(served(async || server.client.renew(lease).await).await.unwrap(), 120));
+}
+
+#[tokio::test]
+async fn wait_covers_a_long_session_with_a_lock() {
+    let native = [free_address()];
+    let flags = format!("--listen-native-url http://{}", native[0]);
+    let mut server = member(1, &[free_address()], &flags);
+    server.spawn().ready().await;
+    let grant = async |ttl| served(async || server.client.grant(ttl).await).await.unwrap();
+    let plain = grant(86_400).await;
+    put(&server, "services/7", "", plain).await;
+    // Returns the wait of a backup that is restored now, and whether its log names the lease.
+    let wait = async |lease: i64| {
+        put(&server, "barrier", "", 0).await;
+        let backup = file(&server, &format!("backup-{lease}"));
+        let peer = server.arguments.iter().find_map(|it| it.strip_prefix("1=http://")).unwrap();
+        let admin = Admin::new(&Security::None, "leases", MemberId(1), peer);
+        eventually(async || admin.backup(&backup).await.is_ok()).await;
+        let mut copy = restored(&backup, member(1, &[free_address()], ""));
+        copy.variables.clear();
+        let warning = copy.spawn().logged(WAITS).await;
+        let time =
+            warning.split_once("serves in ").unwrap().1.split(' ').next().unwrap().to_owned();
+        (time, copy.times_logged(&format!("lease {lease} (in hexadecimal {lease:x})")) == 1)
+    };
+    assert_eq!(wait(plain).await, ("62s".to_owned(), false));
+
+    let locker = grant(600).await;
+    let body = json!({ "name": "YQ==", "lease": locker }).to_string();
+    eventually(async || server.post("lock/lock", &body).await.0 == 200).await;
+    assert_eq!(wait(locker).await, ("602s".to_owned(), true));
+
+    let candidate = grant(700).await;
+    let body = json!({ "name": "Yg==", "lease": candidate, "value": "Yg==" }).to_string();
+    eventually(async || server.post("election/campaign", &body).await.0 == 200).await;
+    assert_eq!(wait(candidate).await, ("702s".to_owned(), true));
+
+    let holder = session(&native, Ttl::from_secs(800)).await;
+    let _guard = lock(&holder).await.unwrap();
+    assert_eq!(wait(holder.0.lease().get()).await, ("802s".to_owned(), true));
 }
 
 #[tokio::test]

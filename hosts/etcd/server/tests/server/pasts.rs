@@ -13,7 +13,7 @@ use tokio::net::{TcpListener, TcpStream};
 use crate::bystanders::{
     addresses, assert_refuses, assert_serve, copied, production, restored, start_all,
 };
-use crate::cluster::{member, put};
+use crate::cluster::{member, put, three};
 use crate::process::{Server, eventually};
 use crate::recovery::{STORE, file, put_keys};
 
@@ -301,4 +301,32 @@ async fn founder_first_starts_after_a_replacement() {
     let mut late = member(5, &peers, "");
     late.spawn().ready().await;
     assert_serve(&[late], 20).await;
+}
+
+/// The old members have their token only in their data directories, and the restored one has no flag.
+#[tokio::test]
+async fn backup_carries_the_token() {
+    let (mut old, peers) = three("--initial-cluster-token=west").await;
+    put_keys(&old[0], "a").await;
+    let backup = file(&old[0], "backup");
+    let west = |address| Admin::new(&Security::None, "west", MemberId(1), address);
+    eventually(async || west(&peers[0]).backup(&backup).await.is_ok()).await;
+    kill_all(&mut old).await;
+
+    let elsewhere = [free_address()];
+    let mut drill = restored(&backup, member(1, &elsewhere, "--initial-cluster-token=leases"));
+    drill.spawn().ready().await;
+    eventually(async || admin(&elsewhere[0]).status().await.is_ok()).await;
+
+    let mut alone = restored(&backup, member(1, &peers[..1], ""));
+    alone.spawn().ready().await;
+    put(&alone, "ab", "", 0).await;
+    for server in &mut old[1..] {
+        server.arguments.pop();
+        server.spawn();
+    }
+    for server in &mut old[1..] {
+        assert_refuses(server, "by a recovered one").await;
+    }
+    assert_serve(&[alone], 21).await;
 }

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::PathBuf;
+use std::time::{Duration, SystemTime};
 
 use lessor::concurrency::{Mutex, Session};
 use lessor::driver::{Handle, WatchEvent};
@@ -10,8 +11,9 @@ use lessor_raft::{Admin, Security, connect};
 use test_support::ports::free_address;
 use test_support::timing;
 
+use crate::bystanders::copied;
 use crate::cluster::{member, put, three};
-use crate::process::{Server, eventually, within};
+use crate::process::{Server, eventually, served, within};
 
 pub(crate) const STORE: &str = "lessor.redb";
 pub(crate) const JOURNAL: &str = "lessor.redb.journal";
@@ -196,6 +198,70 @@ async fn native_client_across_lagging_survivor() {
     let after = fencing_token(&leases).await;
     println!("token {before} before, {after} after");
     assert!(after > before);
+}
+
+/// The number that a refusal suggests.
+async fn suggestion(server: &mut Server, flag: &str) -> String {
+    let error = server.spawn().logged("would repeat").await;
+    assert!(error.contains("clock") && error.contains(flag), "{error}");
+    assert_eq!(server.exit().await.code(), Some(1));
+    format!("{flag}={}", error.split_once("such as ").unwrap().1.split(' ').next().unwrap())
+}
+
+async fn revision(server: &Server) -> i64 {
+    served(async || server.client.put("z", "", 0).await).await.unwrap().header.unwrap().revision
+}
+
+/// A cluster is forced on a host whose clock is fast, and an older copy of it on one with the right time.
+#[tokio::test]
+async fn force_after_a_fast_clock() {
+    for (ahead, is_refused) in [(Duration::from_secs(30), false), (DAY.into(), true)] {
+        let native = [free_address()];
+        let peers = [free_address()];
+        let flags = format!("--listen-native-url http://{} --force-new-cluster", native[0]);
+        let mut first = only_member().await;
+        first.signal("TERM").await;
+        #[expect(clippy::disallowed_methods, reason = "the server reads the same clock")]
+        let clock = (SystemTime::UNIX_EPOCH.elapsed().unwrap() + ahead).as_micros();
+        let mut old = copied(&first, member(1, &peers, &format!("{flags} --min-index={clock}")));
+        old.spawn().ready().await;
+        old.signal("TERM").await;
+        let mut new = copied(&old, member(1, &peers, &flags));
+        old.arguments.truncate(old.arguments.len() - 2);
+        old.spawn().ready().await;
+        put_keys(&old, "b").await;
+        let tokens = async |server: &Server| {
+            let leases =
+                timing::eventually("a connection", async || connect(&native).await.ok()).await;
+            (fencing_token(&leases).await, revision(server).await)
+        };
+        let before = tokens(&old).await;
+        old.signal("KILL").await;
+
+        if is_refused {
+            let flag = suggestion(&mut new, "--min-index").await;
+            new.arguments.push(flag);
+        }
+        new.spawn().ready().await;
+        let after = tokens(&new).await;
+        assert!(after.0 > before.0 && after.1 > before.1, "{after:?} after {before:?}");
+    }
+}
+
+#[tokio::test]
+async fn force_after_a_raised_revision() {
+    let mut first = only_member().await;
+    first.signal("TERM").await;
+    let forced = |flags| member(1, &[free_address()], &format!("--force-new-cluster {flags}"));
+    let mut old = copied(&first, forced("--min-revision=90000000000000"));
+    old.spawn().ready().await;
+    let last = revision(&old).await;
+    old.signal("TERM").await;
+    let mut new = copied(&old, forced(""));
+    let flag = suggestion(&mut new, "--min-revision").await;
+    new.arguments.push(flag);
+    new.spawn().ready().await;
+    assert!(revision(&new).await > last + 1_000);
 }
 
 #[tokio::test]

@@ -1,5 +1,6 @@
 //! A real node and key store, whose engine does nothing until it is told to.
 
+use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::sync::{Arc, Mutex};
 
@@ -166,6 +167,17 @@ impl Member {
                 "after entry {index}, the {name} of member {at} is {actual}; expected {expected}"
             );
         }
+        let locks = state.keys().filter(|it| {
+            let sign = if it.lease < 0 { "-" } else { "" };
+            it.lease != 0
+                && it.key.ends_with(format!("/{sign}{:x}", it.lease.unsigned_abs()).as_bytes())
+        });
+        let expected = BTreeSet::from_iter(locks.map(|it| it.lease));
+        let holders = BTreeSet::from_iter(self.keys.lock_holders().iter().map(|id| id.get()));
+        assert!(
+            holders == expected,
+            "after entry {index}, the leases with locks at member {at} are {holders:?}; expected {expected:?}"
+        );
     }
 
     pub(super) fn check_position(&self, log: &Log, index: usize) {

@@ -65,7 +65,7 @@ pub(crate) struct Args {
     /// With `existing`, a new member joins once it is added
     #[arg(long, value_name = "STATE", default_value = "new")]
     pub(crate) initial_cluster_state: ClusterState,
-    /// The cluster's name: `--group` of `lessor-raft` [default: that of the data directory, or leases]
+    /// The cluster's name: `--group` of `lessor-raft` [default: that of the data directory or the restored backup, or leases]
     #[arg(long, value_name = "NAME")]
     pub(crate) initial_cluster_token: Option<String>,
     /// Makes the first election wait for all members of --initial-cluster, so that empty disks cannot lead to a second cluster
@@ -80,10 +80,13 @@ pub(crate) struct Args {
     /// Keeps the revision and history of a restored or forced store, and a forced one's log index; by default they skip ahead of the old cluster
     #[arg(long, env = "LESSOR_KEEP_REVISION", value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value = "false", hide_default_value = true, action = Set, value_parser = BoolishValueParser::new())]
     pub(crate) keep_revision: bool,
+    /// With --force-new-cluster: a log index that the old cluster never reached [default: microseconds since 1970]
+    #[arg(long, env = "LESSOR_MIN_INDEX", value_name = "INDEX", value_parser = number::<u64>(1..=1 << 62))]
+    pub(crate) min_index: Option<u64>,
     /// The least revision of a restored or forced store, if the clock does not give one above the old cluster's
     #[arg(long, env = "LESSOR_MIN_REVISION", value_name = "REVISION", default_value_t = 0, hide_default_value = true, value_parser = number::<u64>(0..=1 << 62))]
     pub(crate) min_revision: u64,
-    /// The longest TTL that guards a lock, such as 30s: a restored or forced cluster waits 2 s longer before it serves, or with 0 not at all [default: the longest stored TTL of up to 5m, and at least 60s]
+    /// The longest TTL that guards a lock, such as 30s: a restored or forced cluster waits 2 s longer before it serves, or with 0 not at all [default: the longest stored TTL that has a lock or is up to 5m, and at least 60s]
     #[arg(long, env = "LESSOR_LOCK_TTL", value_name = "TIME", value_parser = duration)]
     pub(crate) lock_ttl: Option<Duration>,
     /// In milliseconds

@@ -48,6 +48,7 @@ pub(crate) enum Start {
     WithoutToken,
     Existing,
     Alone,
+    AloneWithoutToken,
     Forced,
     Salvaged,
 }
@@ -311,11 +312,15 @@ impl Cluster {
         let spare = Machine::new(&self.run, "spare", "spare:2380".into());
         self.must_restore(backup, &spare).await;
         // The other machines wait for the spare, so it has a short heartbeat interval, and no holders to wait for.
-        let flags = self.flags_with(&spare, Start::Alone, Duration::ZERO);
+        let flags = self.flags_with(&spare, Start::AloneWithoutToken, Duration::ZERO);
         let process = spare.start_server(flags + " --heartbeat-interval 10");
         let read = async || client::read(&spare, &backup.keys).await;
         let keys =
             self.run.eventually(Rule::Recoverable, "the restored backup to serve", read).await;
+        let status = async || self.admin(&spare).status().await.ok();
+        self.run
+            .eventually(Rule::Recoverable, "the restored backup to have its token", status)
+            .await;
         process.end();
         keys
     }
@@ -331,6 +336,7 @@ impl Cluster {
             Start::WithoutToken => (" without its token", &self.members[..], ""),
             Start::Existing => ("", &self.members[..], " --initial-cluster-state existing"),
             Start::Alone => (" alone", alone, ""),
+            Start::AloneWithoutToken => (" alone, without its token", alone, ""),
             Start::Forced => (" alone", alone, " --force-new-cluster=true"),
             Start::Salvaged => (" alone", alone, " --force-new-cluster=true --salvage=true"),
         };
@@ -338,7 +344,7 @@ impl Cluster {
         let members = members.iter().map(|it| if it.name == machine.name { machine } else { it });
         let list = Vec::from_iter(members.map(|it| format!("{}=http://{}", it.name, it.address)))
             .join(",");
-        let token = (start != Start::WithoutToken)
+        let token = (!matches!(start, Start::WithoutToken | Start::AloneWithoutToken))
             .then(|| format!("--initial-cluster-token {}", self.token));
         format!(
             "--name {} --data-dir /data --allow-insecure=true --enable-admin-api=true \
