@@ -98,7 +98,7 @@ pub struct Config {
     /// The secret key of the hash index, which protects against IDs that are chosen to collide. Nothing observable
     /// depends on it.
     ///
-    /// Default `None`: `open` and a driver on `LocalLog` generate a random one, anything else uses zero.
+    /// Default `None`: `open`, a driver on `LocalLog` and `Standalone` use a random one, anything else uses zero.
     pub hash_key: Option<u128>,
     /// A number that is mixed into the IDs that a [`Member`](crate::Member) picks, so that two engines pick different
     /// ones. Equal salts give equal IDs in equal terms.
@@ -110,7 +110,7 @@ pub struct Config {
     /// standalone engine needs a new salt each time it is opened, or it may pick an ID that a lessee still holds. A
     /// group with a persistent log needs no new salt.
     ///
-    /// Default `None`: `open` and a driver on `LocalLog` generate a random one on each start, another driver uses the salt
+    /// Default `None`: `open`, a driver on `LocalLog` and `Standalone` use a random one on each start, another driver uses the salt
     /// of its store (`Stored::id_salt`), and a bare member uses zero. `Replica::open` takes the salt as an argument instead.
     pub id_salt: Option<u64>,
     /// The longest TTL that guards a lock. After an announced recovery, the engine waits this long plus

@@ -36,7 +36,7 @@
 //! |---|---|---|---|
 //! | Leases and locks, and have no store to put them in | `open`, or `lessor_raft::open` for a cluster | Our files and our log | `embedding.md` |
 //! | Expiring keys in your replicated store | `epoch::EpochLessor` | No sessions, locks or watches | `replicated-store.md` |
-//! | Expiring keys in your store of one process | [`Lessor`] | The same, and you carry out its effects | `bare-core.md` |
+//! | Leases in your service of one process | [`Standalone`] | No sessions or watches, and you commit its changes with your own | `bare-core.md` |
 //! | Our sessions, locks and watches on your log | `driver::Bridge`; without tokio, `Replica` | Your entries change format, and your log must keep a contract | `own-log.md`, `own-host.md` |
 //!
 //! # Layers
@@ -47,11 +47,13 @@
 //!            ◀──────────────── (core) ────▶        ────▶ (sans-IO) ──▶ (async)
 //!                  effects       ▲    effects      outputs                │
 //!                                │                Runtime, Backend, Log ◀─┘
+//!   your one process ───────▶ Standalone
 //!   your replicated store ──▶ EpochLessor
 //! ```
 //!
 //! - [`Lessor`] is the state machine: `no_std` with `alloc`, no clock, I/O, thread, lock or random
 //!   number. Calls carry the time in, and every consequence goes out as an [`Effect`].
+//! - [`Standalone`] carries out those effects for a host in one process, and gives it rows to store.
 //! - `epoch::EpochLessor` (feature `epoch`) replicates the core inside a store that has its own log and apply loop.
 //! - [`Member`] adds what a *replicated* host needs, still without I/O: proposals and their responses, promotion after
 //!   a barrier, confirmed reads, revokes of expired leases.
@@ -70,7 +72,7 @@
 //!    `now` before the last one is taken as the last one.
 //! 2. **Drain after each call.** Take [`poll_effect`](Lessor::poll_effect) until it is `None`, in order.
 //! 3. **One drain, one transaction.** Its [`Write`](Effect::Write)s, [`RangeDelete`](Effect::RangeDelete)s and
-//!    [`Host`](Effect::Host) commands are made durable together, in their order, with the applied index if there is a
+//!    [`Host`](Effect::Host) commands are made durable together, in their order, with the [`digest`](Lessor::digest), and with the applied index if there is a
 //!    log. A host that replays its log from a [`snapshot`](Lessor::snapshot) need not store the writes.
 //! 4. **Respond after the commit.** [`Renewed`](Effect::Renewed) and the results of [`apply`](Lessor::apply) are sent
 //!    only when that transaction is durable. [`try_renew`](Lessor::try_renew) returns most responses without an effect.
@@ -91,61 +93,15 @@
 //!    has confirmed this member's leadership**, or a deposed primary keeps a second holder alive. A ReadIndex round
 //!    that a follower forwards confirms nothing about that follower.
 //!
-//! [`Member`] keeps rules 3 to 5 and 7 to 9 for its host. `epoch::EpochLessor` keeps them without terms, on any log
+//! [`Standalone`] leaves its host only the commit and the timer. [`Member`] keeps rules 3 to 5 and 7 to 9 for its host.
+//! `epoch::EpochLessor` keeps them without terms, on any log
 //! whose members apply the same entries in the same order.
-//!
-//! # A host in twenty lines
-//!
-//! This host keeps its values in memory and has no log, so it immediately applies whatever the core requests.
-//!
-//! ```
-//! use lessor::{Command, Config, Effect, Instant, Item, LeaseId, Lessor, Ttl};
-//! use std::{collections::BTreeMap, time::Duration};
-//!
-//! fn drain(lessor: &mut Lessor, now: Instant, values: &mut BTreeMap<Item, String>) {
-//!     while let Some(effect) = lessor.poll_effect() {
-//!         match effect {
-//!             Effect::Write(_write) => {} // a durable host stores this row
-//!             Effect::RangeDelete(delete) => values.retain(|key, _| !delete.items.contains(key)),
-//!             Effect::Expired(batch) => {
-//!                 for id in batch.leases {
-//!                     let _gone_already = lessor.apply(now, Command::Revoke { id });
-//!                 }
-//!             }
-//!             Effect::Checkpoint(checkpoints) => {
-//!                 lessor.apply(now, Command::Checkpoint { checkpoints }).expect("never refused");
-//!             }
-//!             Effect::Renewed { ticket, result } => println!("renew {ticket} gets {result:?}"),
-//!             Effect::Host(_payload) => {} // for a host that has commands of its own
-//!         }
-//!     }
-//! }
-//!
-//! let mut lessor = Lessor::new(&Config::default());
-//! let mut values = BTreeMap::new();
-//! let id = LeaseId::new(7).unwrap();
-//! let key = Item::from("service/web");
-//! let now = Instant::ZERO;
-//! lessor.promote(now, Duration::ZERO);
-//! lessor.apply(now, Command::Grant { id, ttl: Ttl::from_secs(10) })?;
-//! lessor.apply(now, Command::Attach { id, items: vec![key.clone()] })?;
-//! values.insert(key, "10.0.0.7:8080".to_owned());
-//! drain(&mut lessor, now, &mut values);
-//! assert_eq!(values.len(), 1);
-//!
-//! // A loop would sleep until `poll_timeout`. Here the clock jumps to the expiry.
-//! let now = Instant::from_secs(10);
-//! lessor.handle_timeout(now);
-//! drain(&mut lessor, now, &mut values);
-//! assert!(values.is_empty() && lessor.is_empty());
-//! # Ok::<(), lessor::Error>(())
-//! ```
 //!
 //! # Features
 //!
 //! No feature is enabled by default. The core alone needs `alloc`, a hash table and a hasher.
 //!
-//! - `std`: `Replica`, the trait `Backend`, a store in memory, and the suite for stores.
+//! - `std`: `Start::now`, `Replica`, the trait `Backend`, a store in memory, and the suite for stores.
 //! - `serde`: `Serialize` and `Deserialize` for every type that appears in a trace or is sent over the network.
 //! - `epoch`: `EpochLessor`, the protocol for a replicated store that has its own log. It needs no `std`.
 //! - `recording`: a member's inputs and outputs, as bytes; with `tokio`, a flight recorder that writes them to files.
@@ -184,6 +140,8 @@ mod private_file;
 pub mod recording;
 #[cfg(feature = "std")]
 mod replica;
+mod rows;
+mod standalone;
 #[cfg(test)]
 mod test_util;
 pub mod testing;
@@ -198,6 +156,8 @@ pub use self::lessor::Lessor;
 pub use self::member::{LogEvent, Member, MemberInput, Observer, Output};
 #[cfg(feature = "std")]
 pub use self::replica::{Replica, ReplicaError};
+pub use self::rows::{Changes, Ended, OpenError};
+pub use self::standalone::{Standalone, Start};
 pub use self::types::command::{Checkpoint, Command, HostCommand, Input};
 pub use self::types::digest::Digest;
 pub use self::types::effect::{Effect, ExpiredBatch, RangeDelete, Write};
@@ -207,7 +167,7 @@ pub use self::types::log::{
     Confirmation, Entry, LogIndex, MemberId, Proposal, Role, StateAt, Term,
 };
 pub use self::types::parse_error::ParseError;
-pub use self::types::request::{LeaseStatus, Request, RequestError, Response, TimeToLive};
+pub use self::types::request::{Granted, LeaseStatus, Request, RequestError, Response, TimeToLive};
 pub use self::types::request_id::RequestId;
 pub use self::types::ticket::Ticket;
 pub use self::types::time::Instant;

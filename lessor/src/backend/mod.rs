@@ -14,11 +14,9 @@ pub use self::lock_check::LockCheck;
 pub use self::memory::MemoryBackend;
 #[cfg(feature = "tokio")]
 pub(crate) use self::recovery::RecoveryWait;
-pub use self::recovery::{
-    MAX_CLOCK_SKEW_MICROS, announce_recovery, announce_recovery_at, await_recovery,
-    index_after_recovery,
-};
+pub use self::recovery::{announce_recovery, announce_recovery_at, await_recovery};
 #[cfg(feature = "redb")]
 pub use self::redb::{Files, HostTables, IsAt, OpenFile, RedbBackend};
 pub use self::retry::DeletionRetry;
 pub use self::store::{Backend, Stored, Undeleted};
+pub use crate::types::first_index::{MAX_CLOCK_SKEW_MICROS, index_after_recovery};

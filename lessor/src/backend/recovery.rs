@@ -3,12 +3,9 @@
 use std::time::{Duration, SystemTime};
 
 use super::{Backend, BackendError, Stored};
+use crate::types::first_index::index_after_recovery;
 use crate::types::retirement::{default_lock_ttl, longest_session};
 use crate::{Change, Config, Effect, Instant, Lessor, LogIndex, ReplicaError, Transaction, Write};
-
-/// How many microseconds the clocks of two hosts may differ by, without a recovery being refused.
-#[doc(hidden)]
-pub const MAX_CLOCK_SKEW_MICROS: u64 = 60_000_000;
 
 /// Announces that a store is an older copy, which may lack a lock that a client still holds. Call
 /// it once after you have put the copy back, while no engine runs on it. It blocks.
@@ -67,21 +64,6 @@ pub fn announce_recovery_at(
 ) -> Result<(), BackendError> {
     let stored = store.load()?;
     announce(store, stored, min_index)
-}
-
-/// The index at which a store with the index `stored` goes on, or `None` if fencing tokens would
-/// repeat. Not a stable API.
-///
-/// `min_index` is usually the clock. If the store has reached it, another host's clock was faster,
-/// and the old engine may have got as far as that clock.
-#[doc(hidden)]
-#[must_use]
-pub fn index_after_recovery(stored: LogIndex, min_index: LogIndex) -> Option<LogIndex> {
-    if min_index == LogIndex(0) {
-        return Some(stored);
-    }
-    let fastest_clock = LogIndex(min_index.0.saturating_add(MAX_CLOCK_SKEW_MICROS));
-    [min_index, fastest_clock].into_iter().find(|index| *index > stored)
 }
 
 fn announce(

@@ -18,8 +18,8 @@ use super::runtime::Runtime;
 use crate::limits::{self, RequestTooLarge};
 use crate::types::request::refusal;
 use crate::{
-    Error, HostCommand, Instant, Item, Lease, LeaseId, LeaseOrder, LeaseStatus, LogIndex, Request,
-    RequestError, RequestId, Response, Ticket, Ttl,
+    Error, Granted, HostCommand, Instant, Item, Lease, LeaseId, LeaseOrder, LeaseStatus, LogIndex,
+    Request, RequestError, RequestId, Response, Ticket, Ttl,
 };
 
 /// A handle to a running lease engine.
@@ -67,19 +67,6 @@ impl WeakHandle {
         let Self { calls, engine, forwarder } = self.clone();
         Some(Handle { calls: calls.upgrade()?, engine, forwarder })
     }
-}
-
-/// A granted lease.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
-pub struct Granted {
-    /// Its ID.
-    pub id: LeaseId,
-    /// The lease's TTL: the requested one, raised to [`Config::min_ttl`](crate::Config::min_ttl). A lease that already
-    /// existed keeps its own TTL.
-    pub ttl: Ttl,
-    /// The log index of the grant. If the lease existed already, an index at which it existed.
-    pub index: LogIndex,
 }
 
 /// A host command that was executed.

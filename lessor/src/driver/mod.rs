@@ -55,7 +55,7 @@ pub use self::expired::Expired;
 #[cfg(feature = "recording")]
 pub use self::flight_recorder::FlightRecorder;
 pub use self::forward::{Forward, Forwarded};
-pub use self::handle::{Granted, Handle, Replied, WeakHandle};
+pub use self::handle::{Handle, Replied, WeakHandle};
 pub use self::keep_alive::KeepAlive;
 pub(crate) use self::keep_alive::{Probe, may_succeed_later};
 pub use self::log::{LocalLog, Log, LogError};
@@ -71,4 +71,4 @@ pub use self::watch::Watch;
 pub use self::watchers::WatchEvent;
 pub(crate) use self::watchers::{QUEUES, Scope};
 pub use crate::limits::RequestTooLarge;
-pub use crate::{LogEvent, Observer};
+pub use crate::{Granted, LogEvent, Observer};

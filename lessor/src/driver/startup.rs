@@ -10,8 +10,9 @@ use super::log::Log;
 use super::off_thread::OffThread;
 use super::runtime::Runtime;
 use crate::backend::{Backend, BackendError, LockCheck, RecoveryWait, Stored, Undeleted};
+use crate::types::first_index::index_at_start;
 use crate::types::retirement::{MAX_LOCK_TTL, default_lock_ttl, longest_session, recovery_wait};
-use crate::{Config, LeaseId, LogIndex, Replica, Transaction};
+use crate::{Config, LeaseId, Replica, Transaction};
 
 /// The store of a driver that is starting.
 pub(super) struct Startup<B> {
@@ -59,7 +60,7 @@ impl<B: Backend> Startup<B> {
         }
         let stored = self.recover(&config.clone().with_lock_ttl(lock_ttl), runtime, stored).await?;
         let Stored { applied: after, digest, .. } = stored;
-        let applied = clock.map_or(after, |micros| after.next().max(LogIndex(micros)));
+        let applied = clock.map_or(after, |micros| index_at_start(after, micros));
         let id_salt = config.id_salt.unwrap_or(stored.id_salt);
         let replica = Replica::open(&config, Stored { applied, ..stored }, id_salt)
             .map_err(DriverError::of_replica)?;

@@ -19,25 +19,25 @@ use self::backoff::Backoff;
 use self::backup::Wait;
 pub use self::backup::for_new_log;
 use self::calls::Call;
-pub use self::changes::Changes;
 pub use self::description::{Description, describe};
 pub use self::error::FormatError;
 use self::format::Entry;
 pub use self::format::MAX_ENTRY_BYTES;
 use self::primary::Primary;
 use self::state::State;
+pub use crate::Changes;
+use crate::rows::Decoded;
 use crate::types::digest::mix;
 use crate::types::retirement::recovery_wait;
 use crate::{
-    Command, Config, Effect, Error, Instant, Item, LeaseId, Lessor, RequestError, Response,
-    Snapshot, Ttl, Write,
+    Command, Config, Effect, Error, Instant, Item, LeaseId, Lessor, OpenError, RequestError,
+    Response, Snapshot, Ttl, Write,
 };
 
 mod backlog;
 mod backoff;
 mod backup;
 mod calls;
-mod changes;
 mod description;
 mod error;
 mod format;
@@ -84,6 +84,8 @@ pub struct EpochLessor<C> {
     wait: Option<Wait>,
     /// The changed rows, if the store is durable.
     writes: Option<Vec<Write>>,
+    /// Whether a durable store has no rows yet.
+    is_new: bool,
     role: Role<C>,
     /// The host's applied index, as far as it has reported it since the last restore.
     applied: u64,
@@ -149,6 +151,7 @@ impl<C> EpochLessor<C> {
             restored: None,
             wait: None,
             writes: None,
+            is_new: false,
             role: Role::Follower,
             applied: 0,
             takeovers: Backoff::default(),
@@ -326,14 +329,40 @@ impl<C> EpochLessor<C> {
     pub fn restore(&mut self, now: Instant, snapshot: Option<&[u8]>) -> Result<(), FormatError> {
         let state = State::from_snapshot(&self.config, snapshot)?;
         if let Some(writes) = &mut self.writes {
-            writes.extend(changes::replace(self.state.lessor.snapshot(), state.lessor.snapshot()));
+            let old = self.state.lessor.snapshot();
+            writes.extend(old.items.into_iter().map(|(item, _)| Write::DeleteItem(item)));
+            writes.extend(old.leases.into_iter().map(|lease| Write::DeleteLease(lease.id)));
+            writes.extend(state.lessor.snapshot().into_writes());
         }
         self.install(now, state);
         Ok(())
     }
 
-    /// Loads the state of a durable store, which saves its leases as rows. From now on, changed rows queue for
-    /// [`take_changes`](Self::take_changes). Call it at each start; a new store has no header and no rows.
+    /// Loads a durable store from all its stored [rows](Changes::rows), in any order. From now on,
+    /// changed rows queue for [`take_changes`](Self::take_changes). Call it at each start; a new store
+    /// has no rows.
+    ///
+    /// # Errors
+    ///
+    /// If a row is missing, foreign or altered. Nothing has changed, and the member must stop.
+    pub fn load(
+        &mut self,
+        now: Instant,
+        rows: impl IntoIterator<Item = (impl AsRef<[u8]>, impl AsRef<[u8]>)>,
+    ) -> Result<(), OpenError> {
+        let Decoded { header, snapshot, .. } = Decoded::new(rows)?;
+        self.recover(now, header.as_deref(), &snapshot).map_err(|error| match error {
+            FormatError::Newer(version) => OpenError::Newer(version),
+            // The header has passed its checksum.
+            FormatError::Corrupt => OpenError::OtherOwner,
+            FormatError::RowsDiffer
+            | FormatError::MissedTakeover { .. }
+            | FormatError::IndexesRestarted { .. } => OpenError::Mismatch,
+        })
+    }
+
+    /// Does the same as [`load`](Self::load) for a store that keeps [`Changes::header`] and
+    /// [`Changes::writes`] in a form of its own, such as columns that it can query.
     ///
     /// # Errors
     ///
@@ -347,6 +376,7 @@ impl<C> EpochLessor<C> {
     ) -> Result<(), FormatError> {
         let state = State::from_rows(&self.config, header, rows)?;
         self.writes = Some(Vec::new());
+        self.is_new = header.is_none();
         self.install(now, state);
         Ok(())
     }
@@ -356,11 +386,11 @@ impl<C> EpochLessor<C> {
     ///
     /// # Panics
     ///
-    /// If [`recover`](Self::recover) was not called, because the rows would be incomplete.
-    #[must_use]
+    /// If the store was not [loaded](Self::load), because the rows would be incomplete.
     pub fn take_changes(&mut self) -> Changes {
-        let writes = self.writes.as_mut().expect("a durable store calls `recover` at its start");
-        Changes { header: self.state.header(), writes: take(writes) }
+        let writes = take(self.writes.as_mut().expect("a durable store calls `load` at its start"));
+        let is_first = take(&mut self.is_new);
+        Changes { ended: Vec::new(), header: self.state.header(), writes, is_first }
     }
 
     /// The leases, for lookups and for the digest. They may be stale without a [`read`](Self::read).
@@ -461,8 +491,12 @@ impl<C> EpochLessor<C> {
     fn drain(&mut self) -> Vec<Item> {
         let mut deleted = Vec::new();
         while let Some(effect) = self.state.lessor.poll_effect() {
-            if let Some(writes) = &mut self.writes {
-                changes::record(&effect, writes);
+            match (&effect, &mut self.writes) {
+                (Effect::Write(write), Some(writes)) => writes.push(write.clone()),
+                (Effect::RangeDelete(delete), Some(writes)) => {
+                    writes.extend(delete.items.iter().cloned().map(Write::DeleteItem));
+                }
+                _ => {}
             }
             if let Effect::RangeDelete(delete) = effect {
                 deleted.extend(delete.items);

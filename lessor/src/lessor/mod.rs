@@ -11,6 +11,7 @@ use core::time::Duration;
 use self::partial::Partial;
 use self::rate_limit::RateLimit;
 use self::recovery::Recovery;
+pub(crate) use self::serving::ID_BITS;
 use self::smoothing::{may_pile_up, spread};
 use self::table::Table;
 use self::table::index::Found;
@@ -37,6 +38,7 @@ mod rate_limit;
 #[cfg(feature = "recording")]
 mod record;
 mod recovery;
+mod serving;
 mod smoothing;
 mod table;
 mod timer;

@@ -35,7 +35,7 @@ impl Member {
                 subscriber_timeout: config.subscriber_patience,
                 chunk_size: config.chunk_size.get(),
                 id_salt: config.id_salt.unwrap_or_default(),
-                id_bits: super::ID_BITS,
+                id_bits: crate::lessor::ID_BITS,
             },
             now: Instant::ZERO,
             last_timeout: Instant::ZERO,

@@ -496,12 +496,9 @@ struct Settings {
     subscriber_timeout: Duration,
     chunk_size: u32,
     id_salt: u64,
-    /// [`ID_BITS`], unless the member is from a recording with wider IDs.
+    /// [`ID_BITS`](crate::lessor::ID_BITS), unless the member is from a recording with wider IDs.
     id_bits: u32,
 }
-
-/// The width of generated lease IDs. A double holds them exactly, and so does any reader of JSON.
-const ID_BITS: u32 = 53;
 
 /// Whether expired batches wait for a subscriber.
 #[derive(Clone, Copy, Debug)]

@@ -71,7 +71,7 @@ impl<'de> Deserialize<'de> for Member {
                 subscriber_timeout: record.subscriber_timeout,
                 chunk_size: record.chunk_size,
                 id_salt: record.id_salt,
-                id_bits: super::ID_BITS,
+                id_bits: crate::lessor::ID_BITS,
             },
             now: record.now,
             last_timeout: record.last_timeout,

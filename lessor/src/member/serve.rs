@@ -5,12 +5,8 @@ use alloc::boxed::Box;
 use super::Member;
 use super::proposals::Success;
 use super::read_index::Caller;
-use crate::types::digest::mix;
 use crate::types::request::refusal;
-use crate::{
-    Command, Error, Instant, Lease, LeaseId, LeaseStatus, LogIndex, Output, Request, RequestError,
-    Response, TimeToLive,
-};
+use crate::{Command, Error, Instant, LeaseId, LogIndex, Output, Request, RequestError, Response};
 
 impl Member {
     pub(super) fn accept(&mut self, now: Instant, caller: Caller, request: Request) {
@@ -124,27 +120,15 @@ impl Member {
     /// Serves a request whose leadership is confirmed.
     fn serve(&mut self, now: Instant, caller: Caller, request: Request) {
         let Caller { ticket, deadline, .. } = caller;
-        let (response, after) = match request {
+        let after = match request {
             Request::Renew { id } => return self.renew(now, caller, id),
-            Request::Lookup { id } => {
-                (Response::Lookup(self.status(now, id)), self.outbox.touched(id))
+            Request::Lookup { id } | Request::TimeToLive { id } | Request::Items { id, .. } => {
+                self.outbox.touched(id)
             }
-            Request::TimeToLive { id } => {
-                (Response::TimeToLive(self.time_to_live(now, id)), self.outbox.touched(id))
-            }
-            Request::Items { id, after, limit } => {
-                let is_there = self.lessor.lookup(id).is_some();
-                let page = self.lessor.items_after(id, after.as_ref()).take(limit);
-                let items = is_there.then(|| page.cloned().collect());
-                (Response::Items(items), self.outbox.touched(id))
-            }
-            Request::Leases { order, after, limit } => {
-                (Response::Leases(self.lessor.leases(order, after.as_ref(), limit)), self.applied())
-            }
-            Request::LeaseOf { item } => {
-                let holder = self.lessor.lease_of(&item);
-                let after = holder.map_or(self.outbox.detached(), |id| self.outbox.touched(id));
-                (Response::LeaseOf(holder), after)
+            Request::Leases { .. } => self.applied(),
+            Request::LeaseOf { ref item } => {
+                let holder = self.lessor.lease_of(item);
+                holder.map_or(self.outbox.detached(), |id| self.outbox.touched(id))
             }
             Request::Grant { id: Some(id), .. } if self.lessor.exists(id) => {
                 let after = self.outbox.touched(id);
@@ -170,7 +154,7 @@ impl Member {
             | Request::Promote
             | Request::Demote => return self.accept(now, caller, request),
         };
-        self.outbox.answer(ticket, Ok(response), after, deadline);
+        self.outbox.answer(ticket, Ok(self.lessor.read(now, &request)), after, deadline);
     }
 
     fn renew(&mut self, now: Instant, caller: Caller, id: LeaseId) {
@@ -196,40 +180,13 @@ impl Member {
 
     /// The response to an idempotent grant whose lease already exists.
     pub(super) fn existing_grant(&self, id: LeaseId) -> Result<Response, RequestError> {
-        let found = self.lessor.lookup(id).ok_or(Error::LeaseNotFound)?;
-        // A success would promise a lease that the caller can renew.
-        if self.lessor.is_retired(id) {
-            return Err(Error::LeaseExists.into());
-        }
-        Ok(Response::Granted { id, ttl: found.record.ttl, index: self.applied() })
+        Ok(Response::Granted { id, ttl: self.lessor.existing_grant(id)?, index: self.applied() })
     }
 
-    fn time_to_live(&self, now: Instant, id: LeaseId) -> Option<TimeToLive> {
-        let Lease { record, items, .. } = self.lessor.lookup(id)?;
-        let remaining = self.lessor.remaining(now, id)?;
-        Some(TimeToLive { record, remaining, items })
-    }
-
-    fn status(&self, now: Instant, id: LeaseId) -> Option<LeaseStatus> {
-        let lease = self.lessor.lookup(id)?;
-        let remaining = self.lessor.remaining(now, id)?;
-        let items = self.lessor.items(id).cloned().collect();
-        Some(LeaseStatus { record: lease.record, remaining, items })
-    }
-
-    /// An unused ID. Within a term, IDs rise with the proposal sequence, for locality in the store. The base derives
-    /// from the term and the engine's unique salt, so the ID of a revoked lease is not reused.
     fn pick_id(&self) -> LeaseId {
         let term = self.term().map_or(0, |term| term.0);
-        let mut number =
-            mix(self.settings.id_salt, term).wrapping_add(self.proposals.sequence() << 1);
-        loop {
-            let id = LeaseId::new(((number >> 1) % (1 << self.settings.id_bits)).cast_signed());
-            match id.filter(|id| self.lessor.lookup(*id).is_none()) {
-                Some(id) => return id,
-                None => number = mix(number, term),
-            }
-        }
+        let salt = self.settings.id_salt;
+        self.lessor.unused_id(salt, term, self.proposals.sequence(), self.settings.id_bits)
     }
 }
 

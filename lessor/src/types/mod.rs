@@ -4,6 +4,7 @@ pub(crate) mod command;
 pub(crate) mod digest;
 pub(crate) mod display;
 pub(crate) mod effect;
+pub(crate) mod first_index;
 pub(crate) mod lease;
 pub(crate) mod listing;
 pub(crate) mod log;

@@ -192,6 +192,19 @@ pub enum Response {
     },
 }
 
+/// A granted lease.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Granted {
+    /// Its ID.
+    pub id: LeaseId,
+    /// The lease's TTL: the requested one, raised to [`Config::min_ttl`](crate::Config::min_ttl). A lease that already
+    /// existed keeps its own TTL.
+    pub ttl: Ttl,
+    /// The log index of the grant. If the lease existed already, an index at which it existed.
+    pub index: LogIndex,
+}
+
 /// One lease with all its items, as the primary knows it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]

@@ -21,6 +21,7 @@ const RETIRED: u64 = 1 << 48;
 const ANNOUNCED: u64 = 1 << 49;
 
 /// Locks and elections keep their items under this prefix.
+#[cfg_attr(not(feature = "tokio"), allow(unreachable_pub, reason = "the proxy exports it"))]
 pub const QUEUES: &[u8] = b"lessor.queue/";
 
 /// A session may be newer than the recovered state, so the wait covers at least the default TTL of etcd's sessions.

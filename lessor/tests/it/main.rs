@@ -7,6 +7,7 @@ mod epoch;
 mod member;
 mod properties;
 mod recovered;
+mod standalone;
 mod store;
 
 /// This test's name sorts first, so that it starts first and watches all other tests.

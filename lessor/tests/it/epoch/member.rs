@@ -41,7 +41,11 @@ impl Member {
         let leases = EpochLessor::new(config, ELECTION_TIMEOUT, case.bits());
         let mut leases = if case.one_in(2) { leases.with_read_index() } else { leases };
         if let Some((rows, _)) = &disk {
-            rows.load(&mut leases).unwrap();
+            if case.one_in(2) {
+                rows.load(&mut leases).unwrap();
+            } else {
+                leases.load(Instant::ZERO, &rows.table).unwrap();
+            }
             case.reach("recovered rows", !rows.items.is_empty());
         }
         let (rows, applied) = disk.clone().unwrap_or_default();
@@ -100,6 +104,7 @@ impl Member {
 /// Says what a snapshot restores to.
 pub(super) fn describe((bytes, keys): &Snapshot) -> String {
     let mut leases = EpochLessor::<usize>::new(&Config::default(), ELECTION_TIMEOUT, 0);
+    Rows::default().load(&mut leases).unwrap();
     let len = bytes.as_ref().map_or(0, Vec::len);
     match leases.restore(Instant::ZERO, bytes.as_deref()) {
         Ok(()) => {

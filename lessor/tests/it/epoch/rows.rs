@@ -5,11 +5,15 @@ use std::collections::BTreeMap;
 use lessor::epoch::{EpochLessor, FormatError};
 use lessor::{Instant, Item, LeaseId, LeaseRecord, Snapshot, Write};
 
+use crate::standalone::{Table, commit};
+
 #[derive(Clone, Default)]
 pub(super) struct Rows {
     pub(super) header: Option<Vec<u8>>,
     pub(super) leases: BTreeMap<LeaseId, LeaseRecord>,
     pub(super) items: BTreeMap<Item, LeaseId>,
+    /// The same state, encoded.
+    pub(super) table: Table,
 }
 
 impl Rows {
@@ -17,6 +21,7 @@ impl Rows {
     pub(super) fn save(&mut self, leases: &mut EpochLessor<usize>) -> usize {
         let changes = leases.take_changes();
         let count = changes.writes.len();
+        commit(&mut self.table, &changes);
         self.header = Some(changes.header);
         for write in changes.writes {
             match write {

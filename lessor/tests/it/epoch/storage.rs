@@ -182,7 +182,7 @@ fn rows_must_match_their_header() {
 }
 
 #[test]
-#[should_panic(expected = "calls `recover`")]
+#[should_panic(expected = "calls `load`")]
 fn store_that_only_snapshots_queues_no_rows() {
     let _ = Alone::new().leases.take_changes();
 }
