@@ -2,6 +2,8 @@
 
 mod application;
 mod audit;
+#[cfg(target_os = "linux")]
+mod busy;
 mod cli;
 mod cli_usability;
 mod compatibility;

@@ -10,7 +10,8 @@ use lessor_sim::scenario::Script;
 use lessor_sim::{Campaign, Failure};
 use lessor_test::{Call, Host};
 
-use crate::standby::{self, CORRECT, Standby};
+use crate::busy::{Busy, Punctuality};
+use crate::standby::{self, Alone, CORRECT, Standby};
 
 fn testbed<H: Host + 'static>() -> Testbed {
     Testbed::new().test_host::<H>("mine")
@@ -28,6 +29,40 @@ fn run<H: Host + 'static>(seeds: u64) -> Result<(), Failure> {
 #[test]
 fn correct_host_is_clean() {
     run::<Standby<CORRECT>>(100).unwrap();
+}
+
+fn busy<H: Host + 'static>() -> Testbed {
+    testbed::<H>().with_fault::<Busy>("busy").with_checker(Punctuality::new)
+}
+
+#[test]
+fn each_mistake_is_found() {
+    for (position, (testbed, is_correct)) in [
+        (busy::<Alone<CORRECT>>(), true),
+        (busy::<Alone<{ standby::LATE_RENEWS }>>(), false),
+        (busy::<Alone<{ standby::STARVED_TIMER }>>(), false),
+        (testbed::<Alone<{ standby::NO_STORAGE }>>(), false),
+        (testbed::<Alone<{ standby::EARLY_RESPONSE }>>(), false),
+        (testbed::<Alone<{ standby::STORED_DEADLINE }>>(), false),
+        (testbed::<Alone<{ standby::SECOND_TRANSACTION }>>(), false),
+        (testbed::<Standby<{ standby::NO_LOCK }>>(), false),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let mut reports = (0..100).map(|seed| testbed.replay(&testbed.scenario(seed)));
+        let failure = reports.find(|report| report.verdict() != Verdict::Clean);
+        let found = failure.map(|report| (report.seed, report.violations[0].to_string()));
+        assert_eq!(found.is_none(), is_correct, "host {position}: {found:?}");
+    }
+}
+
+#[test]
+fn file_for_a_cluster_judges_one_process() {
+    // The host gets one member, whose power loss is an outage.
+    let file = include_str!("../../../scenarios/failover.toml").replace("25s", "2s");
+    let report = testbed::<Alone<CORRECT>>().replay(&Script::from_toml("x", &file).unwrap());
+    assert_eq!(report.verdict(), Verdict::Clean);
 }
 
 #[test]

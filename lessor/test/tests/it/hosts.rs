@@ -60,6 +60,11 @@ mistakes! {
     unsaved_expiry: UNSAVED_EXPIRY breaks "S39",
     early_response: EARLY_RESPONSE breaks "S39",
     starved_timer: STARVED_TIMER breaks "H5",
+    no_storage: NO_STORAGE breaks "H6",
+    no_lock: NO_LOCK breaks "S38",
+    stored_deadline: STORED_DEADLINE breaks "S38",
+    second_transaction: SECOND_TRANSACTION breaks "S43",
+    late_renews: LATE_RENEWS breaks "H1",
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! A host with a standby, and ten mistakes that it can make. The simulator's tests and those of the stores run it too.
+//! A host of `Lessor` with a standby, and the mistakes that it can make. The simulator's tests run it too.
 //!
 //! The process that holds the lock of a file is the primary. It saves its whole state, shortly after a change, and
 //! responds through channels.
@@ -37,14 +37,29 @@ pub(crate) const UNSYNCED_TAKEOVER: u8 = 9;
 pub(crate) const UNSAVED_EXPIRY: u8 = 10;
 /// The responses enter their channels just before the save.
 pub(crate) const EARLY_RESPONSE: u8 = 11;
-/// Only a turn without requests handles the timer.
+/// It handles the timer only while no request waits.
 pub(crate) const STARVED_TIMER: u8 = 12;
+/// It saves nothing.
+pub(crate) const NO_STORAGE: u8 = 13;
+/// It takes no lock, so both processes are primaries.
+pub(crate) const NO_LOCK: u8 = 14;
+/// It saves deadlines, and compares them with the clock of a later process.
+pub(crate) const STORED_DEADLINE: u8 = 15;
+/// The items of an ended lease go only in a second save.
+pub(crate) const SECOND_TRANSACTION: u8 = 16;
+/// It judges a renew by when it handles it, and not by its arrival.
+pub(crate) const LATE_RENEWS: u8 = 17;
 
 /// How long a change waits for others to share its save.
 const GROUP_COMMIT: Duration = Duration::from_millis(5);
 /// How often the standby tries the lock, and how long a demoted primary does not.
 const LOCK_INTERVAL: Duration = Duration::from_millis(200);
 const BACKOFF: Duration = Duration::from_secs(1);
+
+const UNSERVED: [RequestKind; 5] = {
+    use RequestKind::{GrantOnce, Host, Items, Leases, TimeToLive};
+    [GrantOnce, Host, Items, Leases, TimeToLive]
+};
 
 type Responder = mpsc::Sender<Result<Response, RequestError>>;
 
@@ -103,6 +118,8 @@ pub(crate) struct Standby<const BUG: u8, S = Replaced> {
     index: LogIndex,
     generated: i64,
     stale: Option<String>,
+    /// The items that have ended since the last save.
+    deleted: Vec<(Item, LeaseId)>,
     save_at: Option<Instant>,
     /// The responses that wait for the next save, and the renews that wait for the core.
     held: Vec<(Responder, Result<Response, Error>)>,
@@ -112,10 +129,7 @@ pub(crate) struct Standby<const BUG: u8, S = Replaced> {
 
 impl<const BUG: u8, S: Store> Host for Standby<BUG, S> {
     fn guarantees() -> Guarantees {
-        use RequestKind::{GrantOnce, Host, Items, Leases, TimeToLive};
-        Guarantees::default()
-            .with_standby()
-            .without_requests([GrantOnce, Host, Items, Leases, TimeToLive])
+        Guarantees::default().with_standby().without_requests(UNSERVED)
     }
 
     fn start(now: Instant, config: &Config, directory: &Path) -> Result<Self, HostError> {
@@ -130,6 +144,7 @@ impl<const BUG: u8, S: Store> Host for Standby<BUG, S> {
             index: LogIndex(0),
             generated: 0,
             stale,
+            deleted: Vec::new(),
             save_at: None,
             held: Vec::new(),
             renews: BTreeMap::new(),
@@ -140,7 +155,7 @@ impl<const BUG: u8, S: Store> Host for Standby<BUG, S> {
     }
 
     fn turn(&mut self, now: Instant, calls: Vec<Call>) -> Result<(), HostError> {
-        let handles_timer = BUG != STARVED_TIMER || calls.is_empty();
+        let handles_timer = BUG != STARVED_TIMER || calls.is_empty() && self.held.is_empty();
         for Call { request, arrived, reply, .. } in calls {
             let (responder, response) = mpsc::channel();
             reply.send_when(move || response.try_recv().ok());
@@ -168,18 +183,23 @@ impl<const BUG: u8, S: Store> Host for Standby<BUG, S> {
 impl<const BUG: u8, S: Store> Standby<BUG, S> {
     fn try_takeover(&mut self, now: Instant) -> Result<(), HostError> {
         self.lock_at = now.saturating_add(LOCK_INTERVAL);
-        if self.store.is_some() || self.lock.try_lock().is_err() {
+        if self.store.is_some() || BUG != NO_LOCK && self.lock.try_lock().is_err() {
             return Ok(());
         }
         let mut store = S::open(&self.directory, BUG)?;
         let state = if BUG == STALE_TAKEOVER { self.stale.clone() } else { store.load()? };
-        let (index, snapshot) = state
-            .map_or(Some(Default::default()), |it| decode(&it))
-            .ok_or("the state is malformed")?;
+        let state = state.unwrap_or_else(|| encode(LogIndex(0), &Snapshot::default()));
+        let (state, deadlines) = state.split_once("deadlines\n").unwrap_or((&state, ""));
+        let (index, snapshot) = decode(state).ok_or("the state is malformed")?;
         self.index = index;
         self.lessor.recover(now, &snapshot)?;
         self.lessor.promote(now, self.config.extend);
         self.store = Some(store);
+        for (lease, deadline) in snapshot.leases.iter().zip(deadlines.lines()) {
+            if deadline.parse::<u64>()? <= now.as_nanos() {
+                self.apply(now, Command::Revoke { id: lease.id })?;
+            }
+        }
         Ok(())
     }
 
@@ -203,6 +223,7 @@ impl<const BUG: u8, S: Store> Standby<BUG, S> {
                 Ok(Response::Done)
             }
             Request::Renew { id } => {
+                let arrived = if BUG == LATE_RENEWS { now } else { arrived };
                 self.tickets += 1;
                 self.renews.insert(Ticket(self.tickets), responder);
                 self.lessor.renew_received_at(now, arrived, Ticket(self.tickets), id);
@@ -291,7 +312,10 @@ impl<const BUG: u8, S: Store> Standby<BUG, S> {
     fn drain(&mut self, now: Instant) {
         while let Some(effect) = self.lessor.poll_effect() {
             match effect {
-                Effect::Write(_) | Effect::RangeDelete(_) | Effect::Host(_) => {}
+                Effect::Write(_) | Effect::Host(_) => {}
+                Effect::RangeDelete(gone) => {
+                    self.deleted.extend(gone.items.into_iter().map(|item| (item, gone.lease)));
+                }
                 Effect::Expired(batch) => {
                     for id in batch.leases {
                         if self.lessor.apply(now, Command::Revoke { id }).is_ok()
@@ -326,8 +350,23 @@ impl<const BUG: u8, S: Store> Standby<BUG, S> {
         if BUG == EARLY_RESPONSE {
             self.respond();
         }
-        if let (Some(_), Some(store)) = (self.save_at.take(), &mut self.store) {
-            store.save(&encode(self.index, &self.lessor.snapshot()))?;
+        if let (Some(_), Some(store)) = (self.save_at.take(), &mut self.store)
+            && BUG != NO_STORAGE
+        {
+            let snapshot = self.lessor.snapshot();
+            let deleted = std::mem::take(&mut self.deleted);
+            if BUG == SECOND_TRANSACTION && !deleted.is_empty() {
+                let items = [snapshot.items.clone(), deleted].concat();
+                store.save(&encode(self.index, &Snapshot { items, ..snapshot.clone() }))?;
+            }
+            let mut state = encode(self.index, &snapshot);
+            if BUG == STORED_DEADLINE {
+                let leases =
+                    snapshot.leases.iter().filter_map(|it| self.lessor.lookup(it.id)?.expiry);
+                state += "deadlines\n";
+                state.extend(leases.map(|expiry| format!("{}\n", expiry.as_nanos())));
+            }
+            store.save(&state)?;
         }
         self.respond();
         Ok(())
@@ -337,6 +376,29 @@ impl<const BUG: u8, S: Store> Standby<BUG, S> {
         for (responder, result) in self.held.drain(..) {
             let _ = responder.send(result.map_err(Into::into));
         }
+    }
+}
+
+/// The same host in a single process.
+#[allow(dead_code, reason = "only the simulator's tests use it")]
+pub(crate) struct Alone<const BUG: u8>(Standby<BUG>);
+
+impl<const BUG: u8> Host for Alone<BUG> {
+    fn guarantees() -> Guarantees {
+        Guarantees::default().without_requests(UNSERVED)
+    }
+
+    fn start(now: Instant, config: &Config, directory: &Path) -> Result<Self, HostError> {
+        Standby::start(now, config, directory).map(Self)
+    }
+
+    fn turn(&mut self, now: Instant, calls: Vec<Call>) -> Result<(), HostError> {
+        calls.iter().for_each(|call| tracing::debug!("serving {}", call.request));
+        self.0.turn(now, calls)
+    }
+
+    fn deadline(&self) -> Option<Instant> {
+        self.0.deadline()
     }
 }
 

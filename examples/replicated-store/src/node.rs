@@ -7,13 +7,13 @@ use lessor::epoch::{FormatError, Output};
 use lessor::{Command, Entry, Error, HostCommand, Instant, LogEvent, MemberId, Proposal};
 use lessor::{Request, RequestError, Response, Role, Term};
 
-use super::store::Store;
 use crate::bug::Bug;
 use crate::call::{Call, has_empty_item, read};
+use crate::store::Store;
 
-pub(super) struct Node<L> {
-    pub(super) store: Store,
-    pub(super) log: L,
+pub(crate) struct Node<L> {
+    pub(crate) store: Store,
+    pub(crate) log: L,
     role: Role,
     /// The testbed's log wants a term and a number with each proposal. The leases need neither.
     sequence: u64,
@@ -22,7 +22,7 @@ pub(super) struct Node<L> {
 }
 
 impl<L: Log> Node<L> {
-    pub(super) fn new(store: Store, log: L) -> Self {
+    pub(crate) fn new(store: Store, log: L) -> Self {
         Self {
             store,
             log,
@@ -32,7 +32,7 @@ impl<L: Log> Node<L> {
         }
     }
 
-    pub(super) fn handle_event(
+    pub(crate) fn handle_event(
         &mut self,
         now: Instant,
         event: LogEvent,
@@ -59,7 +59,7 @@ impl<L: Log> Node<L> {
         Ok(())
     }
 
-    pub(super) fn handle_call(&mut self, now: Instant, call: Call) {
+    pub(crate) fn handle_call(&mut self, now: Instant, call: Call) {
         let leads = matches!(self.role, Role::Leader { .. });
         let skips_read = self.store.has(Bug::LocalRead) && self.store.leases.lessor().is_primary();
         let leases = &mut self.store.leases;
@@ -87,7 +87,7 @@ impl<L: Log> Node<L> {
         }
     }
 
-    pub(super) fn drain(&mut self, now: Instant) {
+    pub(crate) fn drain(&mut self, now: Instant) {
         while let Some(output) = self.store.leases.poll_output() {
             match output {
                 Output::Propose(payload) => {

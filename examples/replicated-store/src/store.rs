@@ -8,16 +8,16 @@ use lessor::{Command, Error, Instant, Item, LeaseId, LogIndex, Snapshot, StateAt
 use crate::bug::Bug;
 use crate::call::Call;
 
-pub(super) struct Store {
-    pub(super) leases: EpochLessor<Call>,
+pub(crate) struct Store {
+    pub(crate) leases: EpochLessor<Call>,
     /// The testbed's clients write no values, so a key's value is the ID of its lease.
-    pub(super) keys: BTreeMap<Item, LeaseId>,
-    pub(super) applied: LogIndex,
-    pub(super) bug: Option<Bug>,
+    pub(crate) keys: BTreeMap<Item, LeaseId>,
+    pub(crate) applied: LogIndex,
+    pub(crate) bug: Option<Bug>,
 }
 
 impl Store {
-    pub(super) fn apply_leases(&mut self, now: Instant, entry: &[u8]) -> Result<(), FormatError> {
+    pub(crate) fn apply_leases(&mut self, now: Instant, entry: &[u8]) -> Result<(), FormatError> {
         for key in self.leases.apply(now, self.applied.0, entry)? {
             if self.has(Bug::KeysStay) {
                 continue;
@@ -28,7 +28,7 @@ impl Store {
     }
 
     /// The testbed's logs carry a `Command`, so three of its variants stand for the store's own writes.
-    pub(super) fn write(&mut self, command: Command) -> Result<(), Error> {
+    pub(crate) fn write(&mut self, command: Command) -> Result<(), Error> {
         let (Command::Attach { id, ref items }
         | Command::Claim { id, ref items }
         | Command::Detach { id, ref items }) = command
@@ -74,12 +74,12 @@ impl Store {
     }
 
     /// The keys' values follow from the leases here. A store with real values saves them too.
-    pub(super) fn snapshot(&self) -> StateAt {
+    pub(crate) fn snapshot(&self) -> StateAt {
         let host = self.leases.snapshot().unwrap_or_default();
         StateAt { applied: self.applied, snapshot: Snapshot::default(), host }
     }
 
-    pub(super) fn restore(
+    pub(crate) fn restore(
         &mut self,
         now: Instant,
         applied: LogIndex,
@@ -94,7 +94,7 @@ impl Store {
         Ok(())
     }
 
-    pub(super) fn has(&self, bug: Bug) -> bool {
+    pub(crate) fn has(&self, bug: Bug) -> bool {
         self.bug == Some(bug)
     }
 }

@@ -10,14 +10,11 @@ use lessor::{Instant, RequestError};
 use lessor_sim::host::{Guarantees, Host, HostError, Seat};
 use tokio::sync::{mpsc, oneshot};
 
-use self::node::Node;
-use self::store::Store;
 use crate::bug::Bug;
 use crate::call::Call;
-use crate::journal::{Journal, Row};
-
-mod node;
-mod store;
+use crate::node::Node;
+use crate::snapshot_file;
+use crate::store::Store;
 
 /// It is short, so that seeds restart from many snapshots.
 const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(1);
@@ -35,8 +32,7 @@ impl Host for Replicated {
 
     async fn run(&self, mut seat: Seat) -> Result<(), HostError> {
         let runtime = seat.runtime();
-        let (mut journal, stored) = Journal::open(&seat.directory(), None)?;
-        let (mut saved, snapshot) = stored.replicated;
+        let (mut saved, snapshot) = snapshot_file::load(&seat.directory())?;
         let leases = EpochLessor::new(&seat.config(), ELECTION_TIMEOUT, seat.random());
         let mut store = Store { leases, keys: [].into(), applied: saved, bug: self.bug };
         store.restore(runtime.now(), saved, &snapshot)?;
@@ -60,10 +56,7 @@ impl Host for Replicated {
                 }
                 node.drain(runtime.now());
                 if runtime.now() >= save_at {
-                    journal.commit(&[Row::Replicated(
-                        node.store.applied,
-                        node.store.snapshot().host,
-                    )])?;
+                    snapshot_file::save(&seat.directory(), &node.store.snapshot())?;
                     saved = node.store.applied;
                     node.log.applied(saved);
                     save_at = Instant::MAX;
@@ -81,12 +74,11 @@ impl Host for Replicated {
 /// Starts to serve requests, and returns their inbox.
 fn serve(seat: &Seat) -> mpsc::UnboundedReceiver<Call> {
     let (sender, inbox) = mpsc::unbounded_channel();
-    let clock = seat.runtime();
     seat.serve_with(move |request| {
         let (reply, response) = oneshot::channel();
         // The client may have given up.
         let reply = Box::new(|result| drop(reply.send(result)));
-        let _ = sender.send(Call { request, arrived: clock.now(), reply });
+        let _ = sender.send(Call { request, reply });
         async { response.await.unwrap_or(Err(RequestError::Unknown)).map_err(CallError::Request) }
     });
     inbox

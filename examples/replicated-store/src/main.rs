@@ -1,63 +1,36 @@
-//! Two hosts of the bare core: a `Lessor` with a file of its own, and one in the apply loop of a replicated store.
+//! An `EpochLessor` in the apply loop of a replicated store, under the simulator.
 //!
-//! Neither has a `Backend` or a tap. `REPLICATED=1` selects the second, and the variable `BUG` injects a bug.
+//! The host has neither a `Backend` nor a tap. The variable `BUG` injects a bug.
 
 use std::process::ExitCode;
 
 use lessor_sim::host::Testbed;
 
-use self::adapter::for_each_bug;
 use self::bug::Bug;
-use self::busy::{Busy, Punctuality};
-use self::host::Server;
-use self::replicated::Replicated;
+use self::host::Replicated;
 
-mod adapter;
 mod bug;
-mod busy;
 mod call;
-mod engine;
 mod host;
-mod journal;
-mod replicated;
+mod node;
+mod snapshot_file;
+mod store;
 
-#[expect(
-    clippy::disallowed_methods,
-    reason = "the variables select the host before a simulation starts"
-)]
+#[expect(clippy::disallowed_methods, reason = "it selects the host before a simulation starts")]
 fn main() -> ExitCode {
-    let run = |testbed: Testbed, variable: &str| {
-        lessor_sim::main(testbed.called(&format!("{variable} cargo run --release --")))
-    };
     let Ok(name) = std::env::var("BUG") else {
-        if std::env::var("REPLICATED").is_ok_and(|value| !matches!(&*value, "" | "0")) {
-            return run(replicated(None), "REPLICATED=1");
-        }
-        return lessor_sim::main(standalone::<Server>());
+        return lessor_sim::main(replicated(None).called("cargo run --release --"));
     };
-    let Some((_, testbed)) = with_bugs().find(|(known, _)| *known == name) else {
-        let known = Vec::from_iter(with_bugs().map(|(name, _)| name)).join(", ");
+    let Some((_, bug)) = Bug::ALL.into_iter().find(|(known, _)| *known == name) else {
+        let known = Bug::ALL.map(|(name, _)| name).join(", ");
         eprintln!("error: BUG is \"{name}\"; unset it, or use one of: {known}");
         return ExitCode::from(2);
     };
-    run(testbed, &format!("BUG={name}"))
-}
-
-fn with_bugs() -> impl Iterator<Item = (&'static str, Testbed)> {
-    let standalone =
-        Bug::STANDALONE.map(|(name, _)| name).into_iter().zip(for_each_bug!(standalone));
-    standalone.chain(Bug::REPLICATED.map(|(name, bug)| (name, replicated(Some(bug)))))
+    lessor_sim::main(replicated(Some(bug)).called(&format!("BUG={name} cargo run --release --")))
 }
 
 fn replicated(bug: Option<Bug>) -> Testbed {
     Testbed::new().host("replicated", Replicated { bug })
-}
-
-fn standalone<H: lessor_test::Host + 'static>() -> Testbed {
-    Testbed::new()
-        .test_host::<H>("bare-core")
-        .with_fault::<Busy>("busy")
-        .with_checker(Punctuality::new)
 }
 
 #[cfg(test)]
@@ -69,19 +42,15 @@ mod tests {
 
     use super::*;
 
-    const GUIDE: &str = include_str!("../../../docs/use/bare-core.md");
-
     fn first_failure(testbed: &Testbed, seeds: u64) -> Option<Report> {
         let mut reports = (0..seeds).map(|seed| testbed.replay(&testbed.scenario(seed)));
         reports.find(|report| report.verdict() != Verdict::Clean)
     }
 
     #[test]
-    fn correct_hosts_are_clean() {
+    fn correct_host_is_clean() {
         let on_raft = replicated(None).with_log("raft").unwrap();
-        for (testbed, seeds) in
-            [(standalone::<Server>(), 100), (replicated(None), 100), (on_raft, 10)]
-        {
+        for (testbed, seeds) in [(replicated(None), 100), (on_raft, 10)] {
             assert_eq!(first_failure(&testbed, seeds).map(|it| (it.seed, it.violations)), None);
         }
     }
@@ -93,9 +62,6 @@ mod tests {
     #[test]
     fn readme_file_judges_this_host() {
         let file = include_str!("../../../scenarios/failover.toml");
-        // A standalone host gets one member, whose power loss is an outage.
-        let brief = file.replace("25s", "2s");
-        assert_eq!(run(&standalone::<Server>(), &brief).verdict(), Verdict::Clean);
         // Only the audit lets a lease end.
         let file = &format!("{file}ending = {{}}");
         let guards = file.replace("client = \"etcd\", pings", "keep_alive");
@@ -138,23 +104,10 @@ mod tests {
         }
     }
 
-    /// Each paragraph of the guide's excerpts is in the source.
-    #[test]
-    fn guide_has_this_code() {
-        let source = [include_str!("host.rs"), include_str!("adapter.rs")].concat();
-        let lines = source.lines().filter(|line| !line.contains("tracing::"));
-        let correct = String::from_iter(lines.flat_map(str::split_whitespace));
-        let blocks = Vec::from_iter(GUIDE.split("```rust,ignore").skip(1));
-        assert!(!blocks.is_empty());
-        let paragraphs = blocks.iter().flat_map(|it| it.split_once("```").unwrap().0.split("\n\n"));
-        for code in paragraphs.filter(|it| !it.trim_start().starts_with("use ")) {
-            assert!(correct.contains(&String::from_iter(code.split_whitespace())), "{code}");
-        }
-    }
-
     #[test]
     fn each_bug_is_found() {
-        for (name, testbed) in with_bugs() {
+        for (name, bug) in Bug::ALL {
+            let testbed = replicated(Some(bug));
             let report =
                 first_failure(&testbed, 100).unwrap_or_else(|| panic!("{name} is not found"));
             println!("{name}: seed {}: {}", report.seed, report.violations[0]);

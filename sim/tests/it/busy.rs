@@ -45,7 +45,7 @@ impl Injector for Busy {
                 id: renewed,
                 items: vec![format!("busy/{renewed}").into()],
             });
-            context.request(Request::TimeToLive { id: forgotten });
+            context.request(Request::Lookup { id: forgotten });
         } else {
             let first = LEASES.start
                 + 2 * i64::try_from(context.now().as_millis()).expect("a run is short");
@@ -157,7 +157,7 @@ impl Punctuality {
                 )
                 .with_lease(id)
             }
-            (Request::TimeToLive { .. }, Ok(Response::TimeToLive(Some(_))), Some(lease))
+            (Request::Lookup { .. }, Ok(Response::Lookup(Some(_))), Some(lease))
                 if sent > lease.expired_at && self.spare_grants > 0 =>
             {
                 if sent <= *lease.overdue_at.get_or_insert(now) {
