@@ -54,7 +54,7 @@ impl PowerSupply for Directory {
 
     fn restore(&self) -> String {
         let moment = self.interrupted().map(|it| format!(" before {it}")).unwrap_or_default();
-        let losses = self.restart().expect("the temporary directory can be written");
+        let losses = self.restart().unwrap_or_else(|error| panic!("{error}"));
         let mut text = format!("the power failed{moment}");
         text.extend(losses.iter().map(|loss| format!("\n  lost: {loss}")));
         if !losses.is_empty() && !self.was_synced() {

@@ -18,14 +18,21 @@ impl Operation {
     ///
     /// A write past a lost extension is clipped: the length is journalled with the data.
     pub fn apply(&self, bytes: &mut Vec<u8>, fate: &Fate) {
+        if let (Self::SetLen(len), Fate::Kept | Fate::Torn(_)) = (self, fate) {
+            bytes.resize(*len, 0);
+        }
+        self.for_each_kept(fate, |offset, data| copy(bytes, offset, data));
+    }
+
+    /// Passes on each part of a write that `fate` keeps, with its offset.
+    pub(crate) fn for_each_kept(&self, fate: &Fate, mut write: impl FnMut(usize, &[u8])) {
         match (self, fate) {
-            (_, Fate::Dropped) => {}
-            (Self::SetLen(len), _) => bytes.resize(*len, 0),
-            (Self::Write(offset, data), Fate::Kept) => copy(bytes, *offset, data),
+            (_, Fate::Dropped) | (Self::SetLen(_), _) => {}
+            (Self::Write(offset, data), Fate::Kept) => write(*offset, data),
             (Self::Write(offset, data), Fate::Torn(sectors)) => {
                 let ranges = sectors_of(*offset, data.len());
                 for (range, _) in ranges.zip(sectors).filter(|(_, kept)| **kept) {
-                    copy(bytes, *offset + range.start, &data[range]);
+                    write(*offset + range.start, &data[range]);
                 }
             }
         }

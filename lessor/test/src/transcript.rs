@@ -1,13 +1,12 @@
 //! What happened in a run, as text.
 
 use std::fmt;
-use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use crate::history::moment;
-use crate::lock;
 use crate::step::long_key;
+use crate::{Directory, lock};
 
 /// The events of a run, one on each line with its virtual time. The same steps give the same text, so it suits
 /// `insta::assert_snapshot!`.
@@ -55,8 +54,7 @@ impl fmt::Debug for Transcript {
 /// Writes the transcript of a run.
 pub(crate) struct Recorder {
     transcript: Transcript,
-    /// The path of the directory, which differs between runs.
-    directory: String,
+    directory: Directory,
     logged: Logged,
 }
 
@@ -65,8 +63,7 @@ pub(crate) struct Recorder {
 struct Logged(Arc<Mutex<Vec<u8>>>);
 
 impl Recorder {
-    pub(crate) fn new(directory: &Path) -> Self {
-        let directory = directory.display().to_string();
+    pub(crate) fn new(directory: Directory) -> Self {
         Self { transcript: Transcript::default(), directory, logged: Logged::default() }
     }
 
@@ -94,9 +91,9 @@ impl Recorder {
         }
     }
 
-    /// Replaces the directory's path, and shortens the long key.
+    /// Replaces the paths that differ between runs, and shortens the long key.
     pub(crate) fn stable(&self, text: &str) -> String {
-        text.replace(&self.directory, "DIRECTORY").replace(&long_key(), "ccc…")
+        self.directory.stable(text).replace(&long_key(), "ccc…")
     }
 
     pub(crate) fn finish(&mut self) -> Transcript {

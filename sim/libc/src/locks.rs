@@ -13,13 +13,15 @@ use crate::watch;
 static MAY_HOLD: [AtomicBool; 1 << 16] = [const { AtomicBool::new(false) }; 1 << 16];
 
 pub(crate) fn after_lock(fd: RawFd) {
-    if watch::of_written(fd).is_some() {
+    if watch::of_descriptor(fd).is_some() {
         mark(fd);
     }
 }
 
 pub(crate) fn before_close(fd: RawFd) {
-    if !MAY_HOLD.get(fd as usize).is_some_and(|it| it.swap(false, Ordering::Relaxed)) {
+    let may_hold = MAY_HOLD.get(fd as usize).is_some_and(|it| it.swap(false, Ordering::Relaxed));
+    // A forked child would end its parent's lock.
+    if !may_hold || !watch::is_watching() {
         return;
     }
     let others = other_holders(fd);

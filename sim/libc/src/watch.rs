@@ -6,16 +6,15 @@ use std::mem::MaybeUninit;
 use std::ops::Range;
 use std::os::fd::RawFd;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, Weak};
 
 use crate::interpose::Errno;
 
 static WATCHERS: RwLock<Vec<(PathBuf, Weak<dyn Watcher>)>> = RwLock::new(Vec::new());
-/// The length of `WATCHERS`, which a program without any reads in place of the lock.
-static COUNT: AtomicUsize = AtomicUsize::new(0);
-/// The descriptors that are known to be in no watched directory, so that a write to one costs no system call more.
-static IS_OUTSIDE: [AtomicBool; 1 << 16] = [const { AtomicBool::new(false) }; 1 << 16];
+/// The ID of this process while it has watchers, and otherwise 0. A forked child must not wait for
+/// the locks of threads that it lacks, so it has no watchers.
+static WATCHING: AtomicI64 = AtomicI64::new(0);
 
 thread_local! {
     static IS_UNWATCHED: Cell<bool> = const { Cell::new(false) };
@@ -31,26 +30,37 @@ pub trait Watcher: Send + Sync {
 /// Makes a call of libc.
 pub type Run<'a> = &'a dyn Fn() -> Result<isize, Errno>;
 
-/// A call of libc. Its path opens the file, but need not be its name.
+/// A call of libc. The path of a `file` opens it, but need not be its name.
 #[derive(Clone, Debug)]
 pub enum FileCall<'a> {
     /// A write, whose result is its length.
     Write {
         /// The file.
         file: &'a Path,
-        /// Where the write begins.
-        offset: u64,
+        /// The bytes that the caller asks to write.
+        range: Range<u64>,
         /// Whether the write is durable when it returns, as with `O_DSYNC`.
         is_durable: bool,
     },
-    /// A change of a file's length.
-    Resize(&'a Path),
-    /// A call that may create, truncate, rename or delete a file.
-    Name,
+    /// A change of a file's length to this one.
+    Resize(&'a Path, u64),
+    /// A call that may change names. Their directories are canonical, and one may be outside.
+    Name {
+        /// The name that is created, replaced or deleted.
+        path: &'a Path,
+        /// The old name of a rename or a link.
+        from: Option<&'a Path>,
+        /// Whether the call empties the file, as with `O_TRUNC`.
+        truncates: bool,
+        /// Whether it creates the file exclusively and for its owner alone, as `mkstemp` does.
+        is_private: bool,
+    },
     /// An fsync of a file or a directory, or of these bytes of a file.
     Sync(&'a Path, Option<Range<u64>>),
     /// An fsync of the whole file system.
-    SyncAll,
+    SyncFileSystem,
+    /// A `sync`, which names no file system. Every watcher gets it.
+    SyncMachine,
 }
 
 /// A guard that ends a [`watch`] when it is dropped.
@@ -61,7 +71,7 @@ pub struct Watch(PathBuf);
 pub fn watch(directory: &Path, watcher: Weak<dyn Watcher>) -> Watch {
     let mut watchers = WATCHERS.write().unwrap_or_else(PoisonError::into_inner);
     watchers.push((directory.to_owned(), watcher));
-    COUNT.store(watchers.len(), Ordering::Release);
+    WATCHING.store(process_id(), Ordering::Release);
     Watch(directory.to_owned())
 }
 
@@ -69,7 +79,9 @@ impl Drop for Watch {
     fn drop(&mut self) {
         let mut watchers = WATCHERS.write().unwrap_or_else(PoisonError::into_inner);
         watchers.retain(|(directory, _)| *directory != self.0);
-        COUNT.store(watchers.len(), Ordering::Release);
+        if watchers.is_empty() {
+            WATCHING.store(0, Ordering::Release);
+        }
     }
 }
 
@@ -97,14 +109,17 @@ impl Watched {
     }
 }
 
+/// The caller has checked [`is_watching`].
 pub(crate) fn of_path(path: &Path) -> Option<Watched> {
-    is_watching().then_some(())?;
     let watchers = WATCHERS.read().unwrap_or_else(PoisonError::into_inner);
     let (_, watcher) = watchers.iter().find(|(directory, _)| path.starts_with(directory))?;
     Some(Watched { watcher: watcher.upgrade()?, path: path.to_owned() })
 }
 
 pub(crate) fn all() -> Vec<Watched> {
+    if !is_watching() {
+        return Vec::new();
+    }
     let watchers = WATCHERS.read().unwrap_or_else(PoisonError::into_inner).clone();
     watchers.iter().filter_map(|(directory, _)| of_path(directory)).collect()
 }
@@ -118,23 +133,14 @@ pub(crate) fn of_descriptor(fd: RawFd) -> Option<Watched> {
     Some(Watched { watcher: of_path(&fs::read_link(&path).ok()?)?.watcher, path })
 }
 
-/// As [`of_descriptor`], but it looks up a descriptor outside only once.
-pub(crate) fn of_written(fd: RawFd) -> Option<Watched> {
-    let is_outside = IS_OUTSIDE.get(fd as usize);
-    if !is_watching() || is_outside.is_some_and(|it| it.load(Ordering::Relaxed)) {
-        return None;
-    }
-    let watched = of_descriptor(fd);
-    is_outside.inspect(|it| it.store(watched.is_none(), Ordering::Relaxed));
-    watched
+/// The name that a call means, in its canonical directory. `at` is that of `openat`.
+pub(crate) fn resolve(at: RawFd, path: &Path) -> Option<PathBuf> {
+    let base = if at == libc::AT_FDCWD { ".".into() } else { format!("/proc/self/fd/{at}") };
+    let path = Path::new(&base).join(path);
+    Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?))
 }
 
-/// Notes that a descriptor is about to be closed, after which its number may be another file's.
-pub(crate) fn forget(fd: RawFd) {
-    IS_OUTSIDE.get(fd as usize).inspect(|it| it.store(false, Ordering::Relaxed));
-}
-
-/// The file that is mapped at an address, and the offset of that address in it.
+/// The file that is mapped at an address and shared, and the offset of that address in it.
 pub(crate) fn of_mapping(address: u64) -> Option<(Watched, u64)> {
     is_watching().then_some(())?;
     let number = |hex| u64::from_str_radix(hex, 16).ok();
@@ -144,13 +150,22 @@ pub(crate) fn of_mapping(address: u64) -> Option<(Watched, u64)> {
         let (start, end) = fields.next()?.split_once('-')?;
         let start = number(start)?;
         (start..number(end)?).contains(&address).then_some(())?;
-        let offset = number(fields.nth(1)?)? + address - start;
+        fields.next()?.ends_with('s').then_some(())?;
+        let offset = number(fields.next()?)? + address - start;
         Some((of_path(fields.nth(2)?.trim_start().as_ref())?, offset))
     })
 }
 
-fn is_watching() -> bool {
-    COUNT.load(Ordering::Acquire) > 0 && !IS_UNWATCHED.get()
+pub(crate) fn is_watching() -> bool {
+    let watching = WATCHING.load(Ordering::Acquire);
+    watching != 0 && !IS_UNWATCHED.get() && watching == process_id()
+}
+
+/// `getpid` may be simulated.
+#[allow(clippy::useless_conversion, reason = "`c_long` has 32 bits on some systems")]
+fn process_id() -> i64 {
+    // SAFETY: the call takes no pointer.
+    unsafe { libc::syscall(libc::SYS_getpid) }.into()
 }
 
 fn is_on_disk(fd: RawFd) -> bool {

@@ -93,8 +93,7 @@ impl World {
 
     /// Replaces the paths of the directories, which differ between runs.
     pub(crate) fn without_paths(&self, text: &str) -> String {
-        let paths = self.own.directories.iter().map(|it| it.path().display().to_string());
-        paths.fold(text.to_owned(), |text, path| text.replace(&path, "DIRECTORY"))
+        self.own.directories.iter().fold(text.to_owned(), |text, directory| directory.stable(&text))
     }
 
     /// The other members that share a directory, and so the power, with this one.

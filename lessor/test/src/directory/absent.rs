@@ -8,10 +8,6 @@ use super::{Loss, Shared};
 
 pub(super) struct Disk;
 
-pub(super) struct Image {
-    pub(super) losses: Vec<Loss>,
-}
-
 impl Disk {
     pub(super) fn is_supported() -> bool {
         false
@@ -23,12 +19,18 @@ impl Disk {
 
     pub(super) fn watch(&mut self, _: &Arc<Shared>) {}
 
-    pub(super) fn survivors(&mut self, _: u64) -> Image {
-        Image { losses: Vec::new() }
+    pub(super) fn freeze(&mut self) {}
+
+    pub(super) fn cut(&mut self, _: u64) -> Vec<Loss> {
+        Vec::new()
     }
 
-    pub(super) fn rebuild(&mut self, image: Image) -> io::Result<Vec<Loss>> {
-        Ok(image.losses)
+    pub(super) fn rebuild(&mut self, _: bool) -> io::Result<()> {
+        Ok(())
+    }
+
+    pub(super) fn without_random_names(&self, text: String) -> String {
+        text
     }
 
     pub(super) fn was_written(&mut self) -> bool {
@@ -38,4 +40,8 @@ impl Disk {
     pub(super) fn was_synced(&self) -> bool {
         true
     }
+}
+
+pub(super) fn remove_tree(path: &Path) -> io::Result<()> {
+    std::fs::remove_dir_all(path)
 }

@@ -1,119 +1,168 @@
-//! The data of one file: what a process reads, and what is durable.
+//! What is durable of one file, and what a power cut leaves of the rest.
 //!
-//! The unsynced operations are the differences between the two. So writes count however they are made, also through a
-//! mapping.
+//! The unsynced writes are the differences between the real file and its durable data. So a write
+//! counts however it is made, also through a mapping.
 
+use std::collections::BTreeSet;
 use std::fs::File;
+use std::io;
+use std::mem::take;
 use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
+use rand_chacha::ChaCha8Rng;
+use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
+
+use super::data::{Data, PAGE, size};
 use crate::survival::{Fate, Operation, SECTOR, sample_fates};
 
-pub(super) struct Content {
-    cached: Cached,
-    durable: Vec<u8>,
-}
+/// An fsync reads all of a file up to this length. Of a longer one it reads only the pages whose
+/// writes it has seen, if there are any.
+const SMALL_FILE_BYTES: usize = 256 << 10;
 
-enum Cached {
-    /// The handle also keeps the inode's number from being reused.
-    Open(File),
-    /// The file has no name any more, and its handle would only use up a descriptor.
-    Deleted(Vec<u8>),
+#[derive(Default)]
+pub(super) struct Content {
+    durable: Data,
+    /// The shortest length since the last fsync, if that is below the durable one.
+    truncated: Option<usize>,
+    /// The pages whose writes were seen since the last fsync.
+    written: BTreeSet<usize>,
+    /// Whether an fsync has read only such pages. All others may then have durable writes that
+    /// `durable` lacks, so they count as durable as they are found.
+    is_partial: bool,
+    /// What the file had when it lost its name or its process, if a cut could lose any of that.
+    cached: Option<Data>,
 }
 
 impl Content {
-    pub(super) fn new(file: File) -> Self {
-        Self { cached: Cached::Open(file), durable: Vec::new() }
+    /// The file's data, as of its last [`freeze`](Self::freeze).
+    pub(super) fn data(&self) -> &Data {
+        self.cached.as_ref().unwrap_or(&self.durable)
     }
 
-    pub(super) fn handle_deleted(&mut self) {
-        self.cached = Cached::Deleted(self.read(0..usize::MAX));
+    pub(super) fn before_write(&mut self, path: &Path, range: &Range<usize>) -> io::Result<()> {
+        let end = range.end.min(self.durable.len());
+        let pages = (range.start / PAGE..end.div_ceil(PAGE)).filter(|_| self.is_partial);
+        let unknown = Vec::from_iter(pages.filter(|page| !self.written.contains(page)));
+        if !unknown.is_empty() {
+            self.load(&File::open(path)?, unknown)?;
+        }
+        Ok(())
     }
 
-    pub(super) fn len(&self) -> usize {
-        match &self.cached {
-            Cached::Open(file) => {
-                file.metadata().map_or(0, |it| it.len().try_into().unwrap_or(usize::MAX))
-            }
-            Cached::Deleted(bytes) => bytes.len(),
+    pub(super) fn handle_write(&mut self, range: &Range<usize>) {
+        self.written.extend(range.start / PAGE..range.end.div_ceil(PAGE));
+    }
+
+    pub(super) fn before_resize(&mut self, path: &Path, len: usize) -> io::Result<()> {
+        if self.is_partial && len < self.durable.len() {
+            self.complete(&Data::read(&File::open(path)?)?);
+        }
+        Ok(())
+    }
+
+    pub(super) fn handle_resize(&mut self, len: usize) {
+        if len < self.truncated.unwrap_or(self.durable.len()) {
+            self.truncated = Some(len);
         }
     }
 
-    /// Makes the file durable, or only these bytes and a length that reaches them.
-    pub(super) fn sync(&mut self, range: Option<Range<usize>>) {
-        let Some(range) = range else {
-            self.durable = self.read(0..usize::MAX);
-            return;
-        };
-        let bytes = self.read(range.clone());
-        if !bytes.is_empty() {
-            self.durable.resize(self.durable.len().max(range.start + bytes.len()), 0);
-            self.durable[range.start..][..bytes.len()].copy_from_slice(&bytes);
+    /// Makes the file durable, or only these bytes and its length.
+    pub(super) fn sync(&mut self, path: &Path, range: Option<Range<usize>>) -> io::Result<()> {
+        let file = File::open(path)?;
+        self.cached = None;
+        if let Some(len) = self.truncated.take() {
+            self.durable.set_len(len);
+        }
+        self.durable.set_len(size(file.metadata()?.len()));
+        if let Some(range) = range {
+            return self.durable.load(&file, range);
+        }
+        let written = take(&mut self.written);
+        self.is_partial = self.durable.len() > SMALL_FILE_BYTES && !written.is_empty();
+        if self.is_partial {
+            self.load(&file, written)
+        } else {
+            self.durable.load(&file, 0..usize::MAX)
         }
     }
 
-    /// Replaces the data at `path`, which is this file's, by what is durable. The length stays, since it may be mapped.
-    pub(super) fn fail_sync(&mut self, path: &Path, seed: u64) {
-        self.durable = self.survivor(seed, 0).0;
-        let mut cached = self.durable.clone();
-        cached.resize(self.len(), 0);
-        // A file that cannot be written keeps its data, which hides a fault but causes no false alarm.
-        let _ =
-            File::options().write(true).open(path).and_then(|file| file.write_all_at(&cached, 0));
+    /// Keeps the real file's data, which is about to be out of reach.
+    pub(super) fn freeze(&mut self, file: &File) -> io::Result<()> {
+        let data = Data::read(file)?;
+        self.complete(&data);
+        self.cached = Some(data).filter(|data| *data != self.durable || self.truncated.is_some());
+        Ok(())
     }
 
-    /// Returns what a power cut leaves, and the first thing that it has lost. `seed` is that of the cut, and `salt` tells
-    /// the files apart.
-    pub(super) fn survivor(&self, seed: u64, salt: u64) -> (Vec<u8>, Option<String>) {
-        let cached = self.read(0..usize::MAX);
-        let operations = differences(&self.durable, &cached);
-        let fates = match seed {
-            0 => vec![Fate::Dropped; operations.len()],
-            1 => vec![Fate::Kept; operations.len()],
-            _ => sample_fates(&operations, seed ^ salt),
-        };
-        let mut bytes = self.durable.clone();
-        operations
-            .iter()
-            .zip(&fates)
-            .for_each(|(operation, fate)| operation.apply(&mut bytes, fate));
-        let first = bytes.iter().zip(&cached).position(|(left, written)| left != written);
-        let loss = match first {
-            Some(offset) if bytes.len() == cached.len() => {
-                Some(format!("a write at byte {offset}"))
-            }
-            Some(offset) => Some(format!(
-                "a write at byte {offset}, and has {} bytes instead of {}",
-                bytes.len(),
-                cached.len()
-            )),
-            None if bytes.len() == cached.len() => None,
-            None if bytes.len() < cached.len() => {
-                Some(format!("its last {} of {} bytes", cached.len() - bytes.len(), cached.len()))
-            }
-            None => Some(format!("its truncation to {} bytes", cached.len())),
-        };
-        (bytes, loss)
+    /// The real file has the data again.
+    pub(super) fn thaw(&mut self) {
+        self.cached = None;
     }
 
-    fn read(&self, range: Range<usize>) -> Vec<u8> {
-        let len = self.len();
-        let range = range.start.min(len)..range.end.min(len);
-        match &self.cached {
-            Cached::Deleted(bytes) => bytes[range].to_vec(),
-            Cached::Open(file) => {
-                let mut bytes = vec![0; range.len()];
-                // A truncation by a raw system call on another thread leaves zeros.
-                let _ = file.read_exact_at(&mut bytes, range.start as u64);
-                bytes
+    /// Replaces the real file's data by what a cut would leave. The length stays, since it may be mapped.
+    pub(super) fn fail_sync(&mut self, path: &Path, seed: u64) -> io::Result<()> {
+        let file = File::options().read(true).write(true).open(path)?;
+        self.freeze(&file)?;
+        let cached = self.data().clone();
+        self.cut(seed, 0);
+        for number in cached.differences(&self.durable) {
+            let len = PAGE.min(cached.len().saturating_sub(number * PAGE));
+            file.write_all_at(&self.durable.page(number)[..len], (number * PAGE) as u64)?;
+        }
+        Ok(())
+    }
+
+    /// Leaves what a power cut does of a frozen file, and returns the first thing that it has lost.
+    /// `seed` is that of the cut, and `salt` tells the files apart.
+    pub(super) fn cut(&mut self, seed: u64, salt: u64) -> Option<String> {
+        let Self { durable, truncated, cached, .. } = take(self);
+        self.durable = durable;
+        let cached = cached?;
+        if seed == 1 {
+            self.durable = cached;
+            return None;
+        }
+        let left = &mut self.durable;
+        if seed != 0 {
+            let mut random = ChaCha8Rng::seed_from_u64(seed ^ salt);
+            if let Some(len) = truncated.filter(|_| random.next_u64().is_multiple_of(2)) {
+                left.set_len(len);
+            }
+            let operations = operations(left, &cached);
+            for (operation, fate) in
+                operations.iter().zip(sample_fates(&operations, random.next_u64()))
+            {
+                if let (Operation::SetLen(len), Fate::Kept) = (operation, &fate) {
+                    left.set_len(*len);
+                }
+                operation.for_each_kept(&fate, |offset, bytes| left.write(offset, bytes));
+            }
+        }
+        describe_loss(left, &cached)
+    }
+
+    fn load(&mut self, file: &File, pages: impl IntoIterator<Item = usize>) -> io::Result<()> {
+        pages
+            .into_iter()
+            .try_for_each(|page| self.durable.load(file, page * PAGE..(page + 1) * PAGE))
+    }
+
+    /// Takes the pages that a partial fsync may have missed from the file's present data.
+    fn complete(&mut self, data: &Data) {
+        if take(&mut self.is_partial) {
+            for page in data.differences(&self.durable) {
+                if !self.written.contains(&page) && page * PAGE < data.len() {
+                    self.durable.write(page * PAGE, data.page(page));
+                }
             }
         }
     }
 }
 
 /// The changes of the length, and one write for each run of sectors that differ.
-fn differences(durable: &[u8], cached: &[u8]) -> Vec<Operation> {
+fn operations(durable: &Data, cached: &Data) -> Vec<Operation> {
     let mut operations = Vec::new();
     // The length of an appended file may reach the disk sector by sector.
     let boundary = cached.len().saturating_sub(1) / SECTOR * SECTOR;
@@ -123,18 +172,35 @@ fn differences(durable: &[u8], cached: &[u8]) -> Vec<Operation> {
     if cached.len() != durable.len() {
         operations.push(Operation::SetLen(cached.len()));
     }
-    for (offset, sector) in (0..).step_by(SECTOR).zip(cached.chunks(SECTOR)) {
-        let old = durable.get(offset..).unwrap_or_default();
-        let (kept, added) = sector.split_at(sector.len().min(old.len()));
-        if old.starts_with(kept) && added == &[0; SECTOR][..added.len()] {
-            continue;
-        }
-        match operations.last_mut() {
-            Some(Operation::Write(start, data)) if *start + data.len() == offset => {
-                data.extend(sector);
+    for page in durable.differences(cached) {
+        let sectors = cached.page(page).chunks(SECTOR).zip(durable.page(page).chunks(SECTOR));
+        for (offset, (new, old)) in (page * PAGE..cached.len()).step_by(SECTOR).zip(sectors) {
+            let new = &new[..SECTOR.min(cached.len() - offset)];
+            match operations.last_mut() {
+                _ if old.starts_with(new) => {}
+                Some(Operation::Write(start, data)) if *start + data.len() == offset => {
+                    data.extend(new);
+                }
+                _ => operations.push(Operation::Write(offset, new.to_vec())),
             }
-            _ => operations.push(Operation::Write(offset, sector.to_vec())),
         }
     }
     operations
+}
+
+fn describe_loss(left: &Data, cached: &Data) -> Option<String> {
+    let first = left.differences(cached).next().and_then(|page| {
+        let mut bytes = left.page(page).iter().zip(cached.page(page));
+        Some(page * PAGE + bytes.position(|(left, written)| left != written)?)
+    });
+    let [left, written] = [left.len(), cached.len()];
+    match first.filter(|offset| *offset < left.min(written)) {
+        Some(offset) if left == written => Some(format!("a write at byte {offset}")),
+        Some(offset) => {
+            Some(format!("a write at byte {offset}, and has {left} bytes instead of {written}"))
+        }
+        None if left == written => None,
+        None if left < written => Some(format!("its last {} of {written} bytes", written - left)),
+        None => Some(format!("its truncation to {written} bytes")),
+    }
 }

@@ -1,74 +1,68 @@
-//! The model of a directory's files and names: which of their changes are durable, and what a power cut leaves.
+//! The model of a directory's files. It records each call that it sees, and compares itself with the
+//! real directory to find the changes of raw system calls and of other programs.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ffi::OsString;
-use std::fs::{self, File, Metadata, Permissions};
-use std::io::{self, Write as _};
-use std::os::unix::fs::{MetadataExt as _, symlink};
+use std::collections::BTreeMap;
+use std::fs::{self, File, Metadata};
+use std::io;
+use std::ops::Range;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
+use std::time::SystemTime;
 
 use lessor_sim_libc::{Errno, FileCall, HAS_OVERRIDES, Run, Watch, unwatched};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
 
+use super::aliases::Aliases;
 use super::content::Content;
+use super::data::{PAGE, size};
+use super::names::{Name, Names, NodeId, ROOT, Update};
 use super::{Loss, Shared};
-use crate::survival::lost_names;
 
-/// A position in `Disk::nodes`.
-type NodeId = usize;
-/// A directory, and a name in it.
-type Name = (NodeId, OsString);
-type Names = BTreeMap<Name, NodeId>;
+mod rebuild;
+mod scan;
 
-const ROOT: NodeId = 0;
+pub(super) use self::rebuild::remove_tree;
+
+/// An fsync lists a directory with up to this many names.
+const SMALL_DIRECTORY: usize = 64;
 
 pub(super) struct Disk {
     root: PathBuf,
     watch: Option<Watch>,
-    nodes: Vec<Node>,
-    /// The nodes that exist, by device and inode.
-    by_inode: BTreeMap<(u64, u64), NodeId>,
+    nodes: BTreeMap<NodeId, Node>,
+    next_node: NodeId,
+    by_inode: BTreeMap<Inode, NodeId>,
     names: Names,
-    durable_names: Names,
-    unsynced: Vec<NameChange>,
+    aliases: Aliases,
+    /// How many nodes and pages have lost a name since the last collection of garbage.
+    garbage: usize,
+    /// Whether the model has all data, and no longer follows the real directory.
+    is_frozen: bool,
+    /// The first call of the model's own that has failed.
+    error: Option<io::Error>,
     was_written: bool,
     was_synced: bool,
 }
 
+/// A file system reuses the number of a deleted file, so the time of birth goes with it.
+type Inode = (u64, Option<SystemTime>);
+
 struct Node {
-    /// The last path below the root, for messages.
-    path: PathBuf,
-    permissions: Permissions,
+    /// For the permissions and the time of the last change.
+    metadata: Metadata,
     kind: Kind,
 }
 
 enum Kind {
     File(Content),
-    /// The handle keeps the inode's number from being reused.
-    Directory(#[expect(dead_code, reason = "it is only held")] Option<File>),
+    /// `is_partial` is set by an fsync that has not listed the directory. The changes that are
+    /// found later may precede that fsync, so they count as durable.
+    Directory {
+        is_partial: bool,
+    },
     Symlink(PathBuf),
-}
-
-/// An atomic change of one name, or of the two of a rename.
-struct NameChange {
-    entries: Vec<(Name, Option<NodeId>)>,
-    words: String,
-}
-
-/// What a power cut leaves.
-pub(super) struct Image {
-    /// Each directory precedes its content.
-    entries: Vec<(PathBuf, Permissions, Entry)>,
-    pub(super) losses: Vec<Loss>,
-}
-
-enum Entry {
-    File(Vec<u8>),
-    Directory,
-    Symlink(PathBuf),
-    HardLink(PathBuf),
 }
 
 impl Disk {
@@ -76,21 +70,23 @@ impl Disk {
         HAS_OVERRIDES && Path::new("/proc/self/fd").exists()
     }
 
-    /// Models a directory whose content is durable.
+    /// Models an empty directory.
     pub(super) fn new(root: &Path) -> io::Result<Self> {
         let mut disk = Self {
             root: root.to_owned(),
             watch: None,
-            nodes: Vec::new(),
+            nodes: BTreeMap::new(),
+            next_node: ROOT,
             by_inode: BTreeMap::new(),
-            names: Names::new(),
-            durable_names: Names::new(),
-            unsynced: Vec::new(),
+            names: Names::default(),
+            aliases: Aliases::default(),
+            garbage: 0,
+            is_frozen: false,
+            error: None,
             was_written: false,
             was_synced: false,
         };
-        disk.node(root, &root.metadata()?)?;
-        disk.sync_all();
+        disk.node(root, root.metadata()?)?;
         Ok(disk)
     }
 
@@ -100,7 +96,9 @@ impl Disk {
     }
 
     pub(super) fn was_written(&mut self) -> bool {
-        unwatched(|| self.scan());
+        if !self.was_written && !self.is_frozen {
+            self.attempt(Self::scan);
+        }
         self.was_written
     }
 
@@ -108,266 +106,291 @@ impl Disk {
         self.was_synced
     }
 
+    pub(super) fn without_random_names(&self, text: String) -> String {
+        self.aliases.replace(text)
+    }
+
+    /// Makes a call, and records what it has done.
     pub(super) fn handle(&mut self, call: &FileCall<'_>, run: Run<'_>) -> Result<isize, Errno> {
-        if let FileCall::Name = call {
-            // A file that was created without libc must be known before it loses its name.
-            self.scan();
-        }
-        let result = run()?;
-        let bytes = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
-        match call {
-            FileCall::Write { file, offset, is_durable } => {
+        let sizes = |range: &Range<u64>| size(range.start)..size(range.end);
+        match *call {
+            FileCall::Write { file, ref range, is_durable } => {
+                let range = sizes(range);
+                self.with_content(file, |content| content.before_write(file, &range));
+                let count = run()?;
+                let range = range.start..range.start + count.unsigned_abs();
                 self.was_written = true;
-                if *is_durable {
-                    self.sync(file, Some(bytes(*offset)..bytes(*offset) + result.unsigned_abs()));
+                self.with_content(file, |content| {
+                    content.handle_write(&range);
+                    Ok(())
+                });
+                if is_durable {
+                    self.attempt(|disk| disk.sync(file, Some(range)));
                 }
+                Ok(count)
             }
-            FileCall::Resize(_) => {}
-            FileCall::Name => self.scan(),
-            FileCall::Sync(file, range) => {
-                self.sync(file, range.as_ref().map(|it| bytes(it.start)..bytes(it.end)));
+            FileCall::Resize(file, len) => self.resize(file, size(len), run),
+            FileCall::Name { path, from, truncates, is_private } => {
+                if truncates && path.is_file() {
+                    return self.resize(path, 0, run);
+                }
+                let paths = Vec::from_iter([Some(path), from].into_iter().flatten());
+                let before = self.attempt(|disk| disk.before_names(&paths)).unwrap_or_default();
+                let result = run()?;
+                self.aliases.handle_name(path.file_name().unwrap_or_default(), is_private);
+                self.attempt(|disk| disk.handle_names(before, from));
+                Ok(result)
             }
-            FileCall::SyncAll => {
+            FileCall::Sync(file, ref range) => run()
+                .inspect(|_| _ = self.attempt(|disk| disk.sync(file, range.as_ref().map(sizes)))),
+            FileCall::SyncFileSystem | FileCall::SyncMachine => {
                 self.was_synced = true;
-                self.sync_all();
+                run().inspect(|_| _ = self.attempt(|disk| disk.sync_tree(ROOT, &disk.root.clone())))
             }
         }
-        Ok(result)
     }
 
     /// Drops the unsynced writes that a failed fsync loses from the page cache, as the kernel may at any time.
     pub(super) fn fail_sync(&mut self, file: &Path, seed: u64) {
-        if let Some(Kind::File(content)) = self.find(file).map(|node| &mut self.nodes[node].kind) {
-            content.fail_sync(file, seed);
-        }
+        self.with_content(file, |content| match content.fail_sync(file, seed) {
+            // A file that cannot be written keeps its data, which hides a fault but causes no false alarm.
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
+            result => result,
+        });
     }
 
-    pub(super) fn describe(&mut self, call: &FileCall<'_>) -> String {
+    pub(super) fn describe(&self, call: &FileCall<'_>) -> String {
         let (what, file) = match call {
             FileCall::Write { file, .. } => ("a write to", file),
-            FileCall::Resize(file) => ("a change of the length of", file),
+            FileCall::Resize(file, _) => ("a change of the length of", file),
             FileCall::Sync(file, _) => ("the fsync of", file),
-            FileCall::Name => return "a file is created, renamed or deleted".to_owned(),
-            FileCall::SyncAll => return "a sync".to_owned(),
+            FileCall::Name { .. } => return "a file is created, renamed or deleted".to_owned(),
+            FileCall::SyncFileSystem | FileCall::SyncMachine => return "a sync".to_owned(),
         };
-        match self.find(file) {
-            Some(ROOT) => format!("{what} the directory"),
-            Some(node) => format!("{what} {}", quoted(&self.nodes[node].path)),
-            None => format!("{what} a file"),
+        match file.canonicalize() {
+            Ok(path) if path == self.root => format!("{what} the directory"),
+            Ok(path) if path.starts_with(&self.root) => format!("{what} {}", self.quoted(&path)),
+            _ => format!("{what} a file"),
         }
     }
 
-    pub(super) fn survivors(&mut self, seed: u64) -> Image {
-        unwatched(|| self.scan());
+    /// Takes the real directory's state, so that nothing that happens to it from now on counts.
+    pub(super) fn freeze(&mut self) {
+        if std::mem::replace(&mut self.is_frozen, true) {
+            return;
+        }
+        self.attempt(|disk| {
+            disk.scan()?;
+            for (path, node) in disk.tree(ROOT, &disk.root) {
+                if let Some(content) = disk.content(node)
+                    && let Some(file) = found(File::open(path))?
+                {
+                    content.freeze(&file)?;
+                }
+            }
+            Ok(())
+        });
+    }
+
+    /// Leaves what a power cut does of the frozen state, and returns what it has lost.
+    pub(super) fn cut(&mut self, seed: u64) -> Vec<Loss> {
         let seed = if Self::is_supported() { seed } else { 1 };
         let mut random = ChaCha8Rng::seed_from_u64(seed);
-        let mask = match seed {
+        // A change in a directory that is gone for good is no loss.
+        self.collect_garbage();
+        let mut losses = self.names.cut(match seed {
             0 => u64::MAX,
             1 => 0,
             // A loss takes later changes of the name with it, so most survive.
             _ => random.next_u64() & random.next_u64(),
-        };
-        let changes =
-            self.unsynced.iter().map(|it| it.entries.iter().map(|(name, _)| name).collect());
-        let mut names = self.durable_names.clone();
-        let mut image = Image { entries: Vec::new(), losses: Vec::new() };
-        for (change, is_lost) in self.unsynced.iter().zip(lost_names(changes.collect(), mask)) {
-            if is_lost {
-                image
-                    .losses
-                    .push(Loss(format!("{}, and its directory was not synced", change.words)));
-            } else {
-                change.apply(&mut names);
+        });
+        let tree = self.tree(ROOT, &self.root).into_iter();
+        for (node, path) in BTreeMap::from_iter(tree.map(|(path, node)| (node, path))) {
+            if let Some(loss) = self.content(node).and_then(|it| it.cut(seed, random.next_u64())) {
+                losses
+                    .push(Loss(format!("{} was not synced, and lost {loss}", self.quoted(&path))));
             }
         }
-        let mut paths = BTreeMap::from([(ROOT, PathBuf::new())]);
-        let mut directories = vec![ROOT];
-        while let Some(directory) = directories.pop() {
-            for ((_, name), id) in names.iter().filter(|((parent, _), _)| *parent == directory) {
-                let path = paths[&directory].join(name);
-                let Node { permissions, kind, .. } = &self.nodes[*id];
-                let entry = match (kind, paths.get(id)) {
-                    (Kind::Directory(_), Some(_)) => continue,
-                    (_, Some(first)) => Entry::HardLink(first.clone()),
-                    (Kind::Symlink(target), None) => Entry::Symlink(target.clone()),
-                    (Kind::Directory(_), None) => {
-                        directories.push(*id);
-                        Entry::Directory
-                    }
-                    (Kind::File(content), None) => {
-                        let (bytes, loss) = content.survivor(seed, random.next_u64());
-                        let words = |loss| {
-                            Loss(format!("{} was not synced, and lost {loss}", quoted(&path)))
-                        };
-                        image.losses.extend(loss.map(words));
-                        Entry::File(bytes)
-                    }
-                };
-                paths.entry(*id).or_insert_with(|| path.clone());
-                image.entries.push((path, permissions.clone(), entry));
-            }
-        }
-        image
+        losses
     }
 
-    /// Replaces the directory by a new one, so that the handles, mappings and locks of the old process reach nothing.
-    pub(super) fn rebuild(&mut self, image: Image) -> io::Result<Vec<Loss>> {
-        unwatched(|| {
-            let old = self.root.with_file_name("off");
-            fs::rename(&self.root, &old)?;
-            fs::remove_dir_all(old)?;
-            fs::create_dir(&self.root)?;
-            for (path, permissions, entry) in image.entries {
-                let path = self.root.join(path);
-                match entry {
-                    Entry::File(bytes) => write_sparse(&path, &bytes, permissions)?,
-                    Entry::Directory => fs::create_dir(path)?,
-                    Entry::Symlink(target) => symlink(target, path)?,
-                    Entry::HardLink(first) => fs::hard_link(self.root.join(first), path)?,
+    /// Does work of the model's own. Its error must not reach the user's call, so the next restart has it.
+    fn attempt<T>(&mut self, work: impl FnOnce(&mut Self) -> io::Result<T>) -> Option<T> {
+        unwatched(|| work(self)).map_err(|error| _ = self.error.get_or_insert(error)).ok()
+    }
+
+    fn with_content(&mut self, file: &Path, work: impl FnOnce(&mut Content) -> io::Result<()>) {
+        self.attempt(|disk| {
+            disk.find(file)?.and_then(|node| disk.content(node)).map_or(Ok(()), work)
+        });
+    }
+
+    fn resize(&mut self, file: &Path, len: usize, run: Run<'_>) -> Result<isize, Errno> {
+        self.with_content(file, |content| content.before_resize(file, len));
+        let result = run()?;
+        self.with_content(file, |content| {
+            content.handle_resize(len);
+            Ok(())
+        });
+        Ok(result)
+    }
+
+    /// Looks up the names that a call may change, and opens the files that may lose theirs.
+    fn before_names(&mut self, paths: &[&Path]) -> io::Result<Vec<(PathBuf, Name, Option<File>)>> {
+        let mut names = Vec::new();
+        for path in paths {
+            let Some(name) = self.look_up(path)? else { continue };
+            let is_file = self.names.get(&name).and_then(|node| self.content(node)).is_some();
+            let file = if is_file { found(File::open(path))? } else { None };
+            names.push((path.to_path_buf(), name, file));
+        }
+        Ok(names)
+    }
+
+    fn handle_names(
+        &mut self,
+        before: Vec<(PathBuf, Name, Option<File>)>,
+        from: Option<&Path>,
+    ) -> io::Result<()> {
+        let first_new = self.next_node;
+        let mut updates = Vec::new();
+        for (path, name, _) in &before {
+            let is_free = self.names.get(name).is_none();
+            if let (None, true, Some(metadata)) = (from, is_free, found(path.symlink_metadata())?) {
+                // This file is new, even if it has the inode of one whose end was not seen.
+                self.by_inode.remove(&inode(&metadata));
+            }
+            updates.push(self.update(name.clone(), path)?);
+        }
+        let named = Vec::from_iter(updates.iter().filter_map(|update| update.node));
+        for (_, name, file) in &before {
+            let Some(node) = self.names.get(name).filter(|node| !named.contains(node)) else {
+                continue;
+            };
+            self.garbage += 1;
+            if let (Some(content), Some(file)) = (self.content(node), file) {
+                content.freeze(file)?;
+                let metadata = file.metadata()?;
+                self.garbage += size(metadata.len()) / PAGE;
+                if metadata.nlink() == 0 {
+                    self.by_inode.remove(&inode(&metadata));
                 }
             }
-            let Self { was_written, was_synced, .. } = *self;
-            let new = Self::new(&self.root)?;
-            *self = Self { watch: self.watch.take(), was_written, was_synced, ..new };
-            Ok(image.losses)
-        })
+        }
+        self.names.update(updates);
+        for (path, name, _) in before {
+            // No fsync outside is seen, so what comes from there counts as durable.
+            if let Some(node) =
+                self.names.get(&name).filter(|it| *it >= first_new && from.is_some())
+            {
+                self.sync_tree(node, &path)?;
+            }
+        }
+        if self.garbage > self.nodes.len() + self.names.len() {
+            self.collect_garbage();
+        }
+        Ok(())
     }
 
-    fn sync(&mut self, file: &Path, range: Option<std::ops::Range<usize>>) {
+    fn sync(&mut self, file: &Path, range: Option<Range<usize>>) -> io::Result<()> {
         self.was_synced = true;
-        let Some(node) = self.find(file) else { return };
-        if let Kind::File(content) = &mut self.nodes[node].kind {
-            return content.sync(range);
+        let Some(node) = self.find(file)? else { return Ok(()) };
+        if let Some(content) = self.content(node) {
+            return content.sync(file, range);
         }
-        self.scan();
-        // A change needs the earlier changes of its names, which may be in another directory.
-        let mut needed = BTreeSet::new();
-        let mut is_synced = Vec::new();
-        for NameChange { entries, .. } in self.unsynced.iter().rev() {
-            let names = entries.iter().map(|(name, _)| name);
-            is_synced.push(names.clone().any(|name| name.0 == node || needed.contains(name)));
-            if is_synced.last() == Some(&true) {
-                needed.extend(names.cloned());
+        if self.names.list(node).nth(SMALL_DIRECTORY).is_some() {
+            self.set_partial(node, true);
+        } else if let Some(path) = found(file.canonicalize())? {
+            self.scan_directory(node, &path)?;
+        }
+        self.names.sync(node, 0);
+        Ok(())
+    }
+
+    /// Makes a file durable, or a directory with all that is below it.
+    fn sync_tree(&mut self, top: NodeId, path: &Path) -> io::Result<()> {
+        if self.content(top).is_none() {
+            self.scan()?;
+        }
+        for (path, node) in self.tree(top, path) {
+            match self.content(node) {
+                Some(content) => _ = found(content.sync(&path, None))?,
+                None => self.names.sync(node, 0),
             }
         }
-        for change in self.unsynced.extract_if(.., |_| is_synced.pop() == Some(true)) {
-            change.apply(&mut self.durable_names);
-        }
+        Ok(())
     }
 
-    fn sync_all(&mut self) {
-        self.scan();
-        self.unsynced.clear();
-        self.durable_names.clone_from(&self.names);
-        for node in &mut self.nodes {
-            if let Kind::File(content) = &mut node.kind {
-                content.sync(None);
-            }
+    /// The paths at and below a node. Each directory precedes its content.
+    fn tree(&self, top: NodeId, path: &Path) -> Vec<(PathBuf, NodeId)> {
+        let mut tree = vec![(path.to_owned(), top)];
+        let mut next = 0;
+        while let Some((path, directory)) = tree.get(next).cloned() {
+            tree.extend(self.names.list(directory).map(|(name, node)| (path.join(name), node)));
+            next += 1;
         }
+        tree
     }
 
-    /// The node of a path that opens a file, even if that file has no name yet.
-    fn find(&mut self, file: &Path) -> Option<NodeId> {
-        let metadata = file.metadata().ok()?;
-        if !self.by_inode.contains_key(&(metadata.dev(), metadata.ino())) {
-            self.scan();
+    /// The node of an inode, which is new if it is unknown. A socket or a pipe has none.
+    fn node(&mut self, path: &Path, metadata: Metadata) -> io::Result<Option<NodeId>> {
+        self.was_written |= metadata.is_file() && metadata.len() > 0;
+        if let Some(&id) = self.by_inode.get(&inode(&metadata))
+            && let Some(node) = self.nodes.get_mut(&id)
+            && node.metadata.file_type() == metadata.file_type()
+        {
+            node.metadata = metadata;
+            return Ok(Some(id));
         }
-        self.node(file, &metadata).ok()
-    }
-
-    fn node(&mut self, path: &Path, metadata: &Metadata) -> io::Result<NodeId> {
-        let inode = (metadata.dev(), metadata.ino());
-        if let Some(node) = self.by_inode.get(&inode) {
-            self.nodes[*node].permissions = metadata.permissions();
-            return Ok(*node);
-        }
-        let kind = if metadata.is_file() {
-            Kind::File(Content::new(File::open(path)?))
-        } else if metadata.is_dir() {
-            Kind::Directory(Some(File::open(path)?))
-        } else {
-            // A socket or a pipe fails here, and so is left out.
-            Kind::Symlink(fs::read_link(path)?)
+        let kind = match metadata.file_type() {
+            kind if kind.is_file() => Kind::File(Content::default()),
+            kind if kind.is_dir() => Kind::Directory { is_partial: false },
+            kind if kind.is_symlink() => Kind::Symlink(fs::read_link(path)?),
+            _ => return Ok(None),
         };
-        self.nodes.push(Node { path: PathBuf::new(), permissions: metadata.permissions(), kind });
-        self.by_inode.insert(inode, self.nodes.len() - 1);
-        Ok(self.nodes.len() - 1)
+        let id = self.next_node;
+        self.next_node += 1;
+        self.by_inode.insert(inode(&metadata), id);
+        self.nodes.insert(id, Node { metadata, kind });
+        Ok(Some(id))
     }
 
-    /// Lists all names, and notes how they differ from the last listing.
-    fn scan(&mut self) {
-        let mut names = Names::new();
-        let mut paths = BTreeMap::new();
-        let mut directories = vec![(ROOT, PathBuf::new())];
-        while let Some((directory, at)) = directories.pop() {
-            // Another thread may delete what is being listed.
-            let entries = fs::read_dir(self.root.join(&at)).into_iter().flatten().flatten();
-            for (name, entry) in BTreeMap::from_iter(entries.map(|it| (it.file_name(), it))) {
-                let Ok(metadata) = entry.metadata() else { continue };
-                let Ok(node) = self.node(&entry.path(), &metadata) else { continue };
-                self.was_written |= metadata.is_file() && metadata.len() > 0;
-                if metadata.is_dir() {
-                    directories.push((node, at.join(&name)));
-                }
-                paths.insert(node, at.join(&name));
-                names.insert((directory, name), node);
-            }
-        }
-        let old = std::mem::replace(&mut self.names, names);
-        self.note_changes(&old, &paths);
-        for node in old.into_values().filter(|node| !paths.contains_key(node)) {
-            self.by_inode.retain(|_, other| *other != node);
-            match &mut self.nodes[node].kind {
-                Kind::File(content) => content.handle_deleted(),
-                kind @ Kind::Directory(_) => *kind = Kind::Directory(None),
-                Kind::Symlink(_) => {}
-            }
-        }
-        paths.into_iter().for_each(|(node, path)| self.nodes[node].path = path);
+    /// What a name is now.
+    fn update(&mut self, name: Name, path: &Path) -> io::Result<Update> {
+        let metadata = found(path.symlink_metadata())?;
+        let node = metadata.map(|metadata| self.node(path, metadata)).transpose()?.flatten();
+        Ok(Update { name, node, words: self.quoted(path) })
     }
 
-    fn note_changes(&mut self, old: &Names, paths: &BTreeMap<NodeId, PathBuf>) {
-        let mut removed =
-            Vec::from_iter(old.iter().filter(|(name, _)| !self.names.contains_key(name)));
-        for (name, node) in self.names.iter().filter(|(name, node)| old.get(name) != Some(node)) {
-            let mut entries = vec![(name.clone(), Some(*node))];
-            let path = quoted(&paths.get(&name.0).cloned().unwrap_or_default().join(&name.1));
-            let words = match removed.iter().position(|(_, other)| *other == node) {
-                Some(position) => {
-                    entries.push((removed.remove(position).0.clone(), None));
-                    format!("{} was renamed to {path}", quoted(&self.nodes[*node].path))
-                }
-                None => format!("{path} was created"),
-            };
-            self.unsynced.push(NameChange { entries, words });
-        }
-        for (name, _) in removed {
-            let words = format!("{} was deleted", quoted(&self.nodes[name.0].path.join(&name.1)));
-            self.unsynced.push(NameChange { entries: vec![(name.clone(), None)], words });
-        }
+    fn content(&mut self, node: NodeId) -> Option<&mut Content> {
+        let Kind::File(content) = &mut self.nodes.get_mut(&node)?.kind else { return None };
+        Some(content)
+    }
+
+    fn collect_garbage(&mut self) {
+        let kept = self.names.collect_garbage();
+        self.nodes.retain(|node, _| kept.contains(node));
+        self.by_inode.retain(|_, node| kept.contains(node));
+        self.garbage = 0;
+    }
+
+    fn quoted(&self, path: &Path) -> String {
+        self.aliases.quoted(path.strip_prefix(&self.root).unwrap_or(path))
     }
 }
 
-impl NameChange {
-    fn apply(&self, names: &mut Names) {
-        for (name, node) in &self.entries {
-            match node {
-                Some(node) => names.insert(name.clone(), *node),
-                None => names.remove(name),
-            };
+fn inode(metadata: &Metadata) -> Inode {
+    (metadata.ino(), metadata.created().ok())
+}
+
+/// A path that leads nowhere is no failure of the model: the user's call may name one, and another
+/// program may delete a file at any time.
+fn found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    use io::ErrorKind::{InvalidFilename, NotADirectory, NotFound};
+    match result {
+        Err(error) if matches!(error.kind(), NotFound | NotADirectory | InvalidFilename) => {
+            Ok(None)
         }
+        result => result.map(Some),
     }
-}
-
-/// Leaves out the zeros at the end, of which a preallocated file has megabytes.
-fn write_sparse(path: &Path, bytes: &[u8], permissions: Permissions) -> io::Result<()> {
-    let blocks = bytes.chunks(4_096).rposition(|block| block != &[0; 4_096][..block.len()]);
-    let mut file = File::create(path)?;
-    file.write_all(&bytes[..blocks.map_or(0, |last| bytes.len().min((last + 1) * 4_096))])?;
-    file.set_len(bytes.len() as u64)?;
-    file.set_permissions(permissions)
-}
-
-fn quoted(path: &Path) -> String {
-    format!("`{}`", path.display())
 }

@@ -4,6 +4,7 @@
     allow(dead_code, reason = "no operation is seen")
 )]
 
+use std::collections::BTreeSet;
 use std::io::{self, Write as _};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,18 +13,24 @@ use std::{fmt, fs};
 
 use tempfile::TempDir;
 
-use self::disk::{Disk, Image};
+use self::disk::{Disk, remove_tree};
 use self::injection::Injector;
 pub use self::injection::{DiskOperation, Injected};
 pub use self::loss::Loss;
 use crate::lock;
 
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
+mod aliases;
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
 mod content;
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+mod data;
 #[cfg_attr(not(all(target_os = "linux", target_env = "gnu")), path = "absent.rs")]
 mod disk;
 mod injection;
 mod loss;
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+mod names;
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 mod watcher;
 
@@ -32,7 +39,7 @@ mod watcher;
 /// Any code can use it, with `std::fs` or through a library, on any thread. The model is fsync(2): a file's data needs
 /// the file's fsync, and a name needs that of its directory. `fdatasync`, `O_SYNC`, `O_DSYNC`, `msync`, `syncfs` and
 /// `sync` count too. A cut keeps or loses each other sector of 512 bytes, each change of a length and each change of a
-/// name. A rename is atomic.
+/// name. A rename is atomic. `docs/use/property-tests.md` lists all that the model assumes.
 ///
 /// It sees the calls of libc, so an fsync by a raw system call or by io_uring does not count. That needs Linux on
 /// x86, Arm or RISC-V, and a dynamically linked glibc. Elsewhere, and under Miri, a cut
@@ -60,7 +67,6 @@ struct Shared {
     state: Mutex<State>,
     /// Counts failures and restarts, so it is even while a process may run.
     epoch: Arc<AtomicU64>,
-    /// Last, so that the files are closed before they are deleted.
     _parent: TempDir,
 }
 
@@ -68,8 +74,10 @@ struct State {
     disk: Disk,
     fuse: Option<Fuse>,
     injector: Option<Injector>,
-    /// What the power cut has left, until the restart.
-    image: Option<Image>,
+    /// What the power cut has lost, until the restart.
+    losses: Option<Vec<Loss>>,
+    /// The threads that have used the directory.
+    threads: BTreeSet<u64>,
     interrupted: Option<String>,
     /// Each is called just before a failure, and returns whether it is still needed.
     listeners: Vec<Box<dyn FnMut() -> bool + Send>>,
@@ -114,7 +122,8 @@ impl Directory {
             disk: Disk::new(&path)?,
             fuse: None,
             injector: None,
-            image: None,
+            losses: None,
+            threads: [this_thread()].into(),
             interrupted: None,
             listeners: Vec::new(),
         };
@@ -158,8 +167,8 @@ impl Directory {
             Some(Fuse { fault: Fault::PowerCut { seed }, operations, counts_only_syncs: false });
     }
 
-    /// Kills the process: every disk operation fails, so that destructors write nothing. Drop the code that uses the
-    /// directory, and call [`restart`](Self::restart). What is not synced stays in the page cache.
+    /// Kills the process: its disk operations fail, and nothing that it does from now on counts. Drop the code that uses
+    /// the directory, and call [`restart`](Self::restart). What is not synced stays in the page cache.
     pub fn kill(&self) {
         self.0.fail(&mut lock(&self.0.state), Fault::Kill);
     }
@@ -182,19 +191,33 @@ impl Directory {
         self.0.is_running()
     }
 
-    /// Ends a power cut or a kill, and cancels one that is still to come. After a cut it builds the directory anew from
-    /// what has survived, and returns what has not.
+    /// Ends a power cut or a kill, and cancels one that is still to come. It builds the directory anew from what has
+    /// survived, so that the old handles, mappings and locks reach nothing. Returns what a cut has lost.
     ///
     /// # Errors
     ///
-    /// If the files cannot be written.
+    /// If the model could not read or write a file at some time, as for lack of descriptors or of a permission.
     pub fn restart(&self) -> io::Result<Vec<Loss>> {
+        self.restart_with(false)
+    }
+
+    /// `has_survivor` says that another process has outlived the kill. It keeps its handles.
+    pub(crate) fn restart_with(&self, has_survivor: bool) -> io::Result<Vec<Loss>> {
         let mut state = lock(&self.0.state);
         state.fuse = None;
         state.interrupted = None;
-        let losses = state.image.take().map(|image| state.disk.rebuild(image)).transpose()?;
+        let losses = state.losses.take();
+        state.disk.rebuild(has_survivor)?;
         self.0.epoch.fetch_add((!self.is_running()).into(), Ordering::AcqRel);
         Ok(losses.unwrap_or_default())
+    }
+
+    /// Replaces the directory's path and its random names, which differ between runs. Not a stable API.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn stable(&self, text: &str) -> String {
+        let text = text.replace(&*self.0.path.to_string_lossy(), "DIRECTORY");
+        lock(&self.0.state).disk.without_random_names(text)
     }
 
     /// Lets the simulator decide about each disk operation.
@@ -210,7 +233,7 @@ impl Directory {
     #[doc(hidden)]
     #[must_use]
     pub fn losses(&self) -> Vec<Loss> {
-        lock(&self.0.state).image.as_ref().map(|image| image.losses.clone()).unwrap_or_default()
+        lock(&self.0.state).losses.clone().unwrap_or_default()
     }
 
     /// The operation before which the directory has failed, in words.
@@ -257,10 +280,25 @@ impl Shared {
             state.listeners.retain_mut(|listener| listener());
             self.epoch.fetch_add(1, Ordering::AcqRel);
         }
-        if let (Fault::PowerCut { seed }, None) = (fault, &state.image) {
-            state.image = Some(state.disk.survivors(seed));
+        state.disk.freeze();
+        if let (Fault::PowerCut { seed }, None) = (fault, &state.losses) {
+            state.losses = Some(state.disk.cut(seed));
         }
     }
+}
+
+/// `TempDir` alone would leave a read-only directory behind.
+impl Drop for Shared {
+    fn drop(&mut self) {
+        let _ = remove_tree(&self.path);
+    }
+}
+
+/// A number that no other thread has had.
+fn this_thread() -> u64 {
+    static NEXT: AtomicU64 = AtomicU64::new(0);
+    thread_local!(static NUMBER: u64 = NEXT.fetch_add(1, Ordering::Relaxed));
+    NUMBER.with(|number| *number)
 }
 
 impl Liveness {

@@ -138,7 +138,7 @@ impl<'h> Run<'h> {
         let directory = Directory::new().expect("a temporary directory can be created");
         Self {
             judge: Judge::new(config.clone(), guarantees.is_durable()),
-            recorder: Recorder::new(&directory.path()),
+            recorder: Recorder::new(directory.clone()),
             start_host,
             config,
             guarantees,
@@ -310,7 +310,8 @@ impl<'h> Run<'h> {
         let moment = self.directory.interrupted().map(|it| format!(", before {it}"));
         self.recorder.push(self.now, what + &moment.unwrap_or_default());
         ending.for_each(|process| self.end(process));
-        for loss in self.directory.restart().expect("the temporary directory can be written") {
+        let has_survivor = self.processes.iter().any(Option::is_some);
+        for loss in self.directory.restart_with(has_survivor).unwrap_or_else(|it| panic!("{it}")) {
             self.has_lost = true;
             self.recorder.push(self.now, format_args!("  lost: {loss}"));
         }

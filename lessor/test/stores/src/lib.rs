@@ -75,8 +75,8 @@ verdicts! {
     sqlite_memory: Some("`db`"), sqlite("MEMORY", "FULL");
     redb_immediate: None, redb(redb::Durability::Immediate);
     redb_none: Some("was acknowledged"), redb(redb::Durability::None);
-    fjall_with_synced_partitions: None, fjall(fjall::PersistMode::SyncAll, true);
-    fjall_without_synced_partitions: Some("`partitions/rows` was created"), fjall(fjall::PersistMode::SyncAll, false);
+    fjall_with_synced_keyspaces: None, fjall(fjall::PersistMode::SyncAll, true);
+    fjall_without_synced_keyspaces: Some("`partitions/rows` was created"), fjall(fjall::PersistMode::SyncAll, false);
     fjall_buffer: Some("`journals/0` was not synced"), fjall(fjall::PersistMode::Buffer, true);
     lmdb: None, lmdb(heed::EnvFlags::empty());
     lmdb_through_its_mapping: None, lmdb(heed::EnvFlags::WRITE_MAP);

@@ -81,16 +81,16 @@ pub(crate) fn redb(directory: &Path, durability: redb::Durability) -> Opened {
     Ok((counter, Box::new(commit)))
 }
 
-pub(crate) fn fjall(directory: &Path, mode: fjall::PersistMode, syncs_partitions: bool) -> Opened {
-    let keyspace = fjall::Config::new(directory).open()?;
-    let rows = keyspace.open_partition("rows", Default::default())?;
-    if syncs_partitions {
-        sync(&directory.join("partitions"))?;
+pub(crate) fn fjall(directory: &Path, mode: fjall::PersistMode, syncs_keyspaces: bool) -> Opened {
+    let database = fjall::Database::builder(directory).open()?;
+    let rows = database.keyspace("rows", Default::default)?;
+    if syncs_keyspaces {
+        sync(&directory.join("keyspaces"))?;
     }
     let counter = rows.len()? as u64;
     let commit = move |next: u64| {
         rows.insert(next.to_be_bytes(), "x")?;
-        Ok(keyspace.persist(mode)?)
+        Ok(database.persist(mode)?)
     };
     Ok((counter, Box::new(commit)))
 }

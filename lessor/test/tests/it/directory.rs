@@ -108,7 +108,7 @@ fn deletion_needs_its_directory() {
 fn sectors_tear_by_the_seed() {
     let cut = |seed| after_cut(seed, |path| fs::write(path, [7; 2_048]).unwrap()).0.unwrap();
     let mut is_torn = false;
-    for seed in 0..40 {
+    for seed in 0..100 {
         let left = cut(seed);
         assert_eq!(left, cut(seed));
         assert!(left.chunks(512).all(|sector| sector == [0; 512] || sector == [7; 512]));

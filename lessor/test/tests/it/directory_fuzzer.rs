@@ -69,6 +69,8 @@ struct Model {
 struct Content {
     cached: Vec<u8>,
     durable: Vec<u8>,
+    /// Whether the file was emptied since its length was last synced.
+    is_truncated: bool,
 }
 
 impl Model {
@@ -93,6 +95,7 @@ impl Model {
             Step::Truncate(name) => {
                 File::create(self.path(name)).unwrap();
                 self.content(name).cached.clear();
+                self.content(name).is_truncated = true;
             }
             Step::Rename(from) => {
                 let to = from ^ case.pick(&[1, 1, 2]);
@@ -109,8 +112,8 @@ impl Model {
             }
             Step::SyncFile(name) => {
                 File::open(self.path(name)).unwrap().sync_all().unwrap();
-                let Content { cached, durable } = self.content(name);
-                durable.clone_from(cached);
+                let content = self.content(name);
+                *content = Content::synced(content.cached.clone());
             }
             Step::SyncDirectoryOf(name) => {
                 File::open(self.path(name).parent().unwrap()).unwrap().sync_all().unwrap();
@@ -129,10 +132,15 @@ impl Model {
         case.say(|| format!("{byte} to sector {sector}"));
         let file = File::options().write(true).custom_flags(flags.bits()).open(self.path(name));
         file.unwrap().write_all_at(&[byte; SECTOR], (sector * SECTOR) as u64).unwrap();
-        let Content { cached, durable } = self.content(name);
-        for sectors in [cached].into_iter().chain((flags == OFlag::O_DSYNC).then_some(durable)) {
-            sectors.resize(sectors.len().max(sector + 1), 0);
-            sectors[sector] = byte;
+        let Content { cached, durable, is_truncated } = self.content(name);
+        cached.resize(cached.len().max(sector + 1), 0);
+        cached[sector] = byte;
+        if flags == OFlag::O_DSYNC {
+            if std::mem::take(is_truncated) {
+                durable.clear();
+            }
+            durable.resize(cached.len(), 0);
+            durable[sector] = byte;
         }
     }
 
@@ -165,7 +173,7 @@ impl Model {
         self.files.clear();
         for (name, sectors) in found.into_iter().enumerate() {
             self.names[name] = vec![sectors.is_some().then_some(self.files.len())];
-            self.files.extend(sectors.map(|it| Content { cached: it.clone(), durable: it }));
+            self.files.extend(sectors.map(Content::synced));
         }
     }
 
@@ -187,16 +195,23 @@ impl Model {
 }
 
 impl Content {
+    fn synced(sectors: Vec<u8>) -> Self {
+        Self { cached: sectors.clone(), durable: sectors, is_truncated: false }
+    }
+
     fn may_become(&self, found: &[u8], seed: u64) -> bool {
-        let Self { cached, durable } = self;
-        let is_old_or_new = |(sector, byte)| {
-            byte == durable.get(sector).unwrap_or(&0) || Some(byte) == cached.get(sector)
+        let Self { cached, durable, is_truncated } = self;
+        let is_between = |old: &[u8]| {
+            let is_old_or_new = |(sector, byte)| {
+                byte == old.get(sector).unwrap_or(&0) || Some(byte) == cached.get(sector)
+            };
+            let lengths = cached.len().min(old.len())..=cached.len().max(old.len());
+            lengths.contains(&found.len()) && found.iter().enumerate().all(is_old_or_new)
         };
-        let lengths = cached.len().min(durable.len())..=cached.len().max(durable.len());
         match seed {
             0 => found == durable,
             1 => found == cached,
-            _ => lengths.contains(&found.len()) && found.iter().enumerate().all(is_old_or_new),
+            _ => is_between(durable) || *is_truncated && is_between(&[]),
         }
     }
 }

@@ -166,8 +166,7 @@ impl World {
                     lost => format!("starts; unsynced writes lost: {lost}"),
                 };
                 if let Some(directory) = &self.clients[client].directory {
-                    let losses =
-                        directory.restart().expect("the temporary directory can be written");
+                    let losses = directory.restart().unwrap_or_else(|error| panic!("{error}"));
                     text.extend(losses.iter().map(|loss| format!("; {loss}")));
                 }
                 self.clients.life(client, |life| {

@@ -434,7 +434,7 @@ impl Storage {
 
     pub(crate) fn power_on(&self) {
         for directory in self.directories.values() {
-            directory.restart().expect("the temporary directory can be written");
+            directory.restart().unwrap_or_else(|error| panic!("{error}"));
         }
         self.disk.power_on();
         self.other_disks().for_each(FaultyDisk::power_on);
