@@ -19,6 +19,7 @@ pub enum Operation {
     Extend(LeaseId),
     /// Deletes the job of a receipt, because it is done.
     Ack(LeaseId),
+    List,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -26,6 +27,7 @@ pub enum Answer {
     Done,
     Taken { text: String, receipt: LeaseId, ttl: Ttl },
     Empty,
+    Jobs { ready: Vec<String>, taken: Vec<String> },
     Refused(Error),
 }
 
@@ -95,7 +97,18 @@ impl Queue {
         arrived: Instant,
         operation: Operation,
     ) -> Result<Answer, Error> {
+        if self.leases.lessor().recovery_wait().is_some() {
+            return Err(Error::NotPrimary);
+        }
         match operation {
+            Operation::List => {
+                let texts = |is_ready| {
+                    let jobs =
+                        self.jobs.iter().filter(|(key, _)| self.ready.contains(*key) == is_ready);
+                    jobs.map(|(_, text)| text.clone()).collect()
+                };
+                return Ok(Answer::Jobs { ready: texts(true), taken: texts(false) });
+            }
             Operation::Enqueue(text) => {
                 let last =
                     self.jobs.last_key_value().map_or(0, |(key, _)| u64::from_be_bytes(*key));

@@ -25,7 +25,7 @@ fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
     thread::spawn(move || {
         for line in io::stdin().lines().map_while(Result::ok) {
             let Some(operation) = parse(&line) else {
-                eprintln!("use enqueue TEXT, take SECONDS, extend RECEIPT or ack RECEIPT");
+                eprintln!("use enqueue TEXT, take SECONDS, extend RECEIPT, ack RECEIPT or list");
                 continue;
             };
             let reply = Box::new(|answer| println!("{answer:?}"));
@@ -45,7 +45,8 @@ fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
 }
 
 fn parse(line: &str) -> Option<Operation> {
-    match line.split_once(' ')? {
+    match line.split_once(' ').unwrap_or((line, "")) {
+        ("list", "") => Some(Operation::List),
         ("enqueue", text) => Some(Operation::Enqueue(text.into())),
         ("take", seconds) => seconds.parse().ok().map(Ttl::from_secs).map(Operation::Take),
         ("extend", receipt) => receipt.parse().ok().map(Operation::Extend),

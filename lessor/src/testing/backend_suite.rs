@@ -5,7 +5,7 @@ use std::fmt;
 use super::power_cuts::PowerSupply;
 use super::store_model::{MAX_QUEUE_ITEM_BYTES, Model};
 use crate::backend::{Backend, BackendError, Stored};
-use crate::{Change, Command, HostCommand, LeaseId, LogIndex, Snapshot, Transaction};
+use crate::{Change, Command, HostCommand, LeaseId, LogIndex, Snapshot, Transaction, Ttl};
 
 const STEPS: u32 = 280;
 
@@ -184,7 +184,21 @@ impl<B: Backend> Run<'_, B> {
                 store = self.commit_out_of_order(store, step / 14)?;
             }
         }
-        self.commit_twice(store)
+        let store = self.commit_twice(store)?;
+        self.recover(store)
+    }
+
+    /// Makes the commits of `announce_recovery` and of its wait, with a restart after each.
+    fn recover(&mut self, mut store: B) -> Result<B, BackendViolation> {
+        let id = LeaseId::new(1 << 40).expect("it is not 0");
+        let grant = self.model.transaction_of(vec![Command::Grant { id, ttl: Ttl::from_secs(60) }]);
+        self.commit(&mut store, &grant, false)?;
+        for step in [Model::skip, Model::announce, Model::retire] {
+            succeeds("apply", store.commit(step(&mut self.model)))?;
+            drop(store);
+            store = self.open("apply")?;
+        }
+        Ok(store)
     }
 
     fn large_cases(&mut self, mut store: B, max_item_bytes: usize) -> Result<(), BackendViolation> {

@@ -9,8 +9,8 @@ const CUTS: u64 = 8;
 
 /// The power of a store's files, which `lessor_test::Directory` implements. Not a stable API.
 pub trait PowerSupply {
-    /// Cuts the power after this many disk operations.
-    fn cut_after(&self, operations: u32, seed: u64);
+    /// Cuts the power after this many disk operations, or before the fsync that follows this many.
+    fn cut_after(&self, operations: u32, counts_only_syncs: bool, seed: u64);
     /// Cuts the power now, unless it is off.
     fn cut(&self, seed: u64);
     /// Whether no cut has come since the last restore.
@@ -31,12 +31,15 @@ impl<'a, B: Backend> Run<'a, B> {
         let mut cuts = Vec::new();
         for life in 0..=CUTS {
             let random = mix(seed, life);
-            // A third of the cuts lose everything that is not synced.
-            let fates = if random.is_multiple_of(3) { 0 } else { random };
-            let operations = if life == 0 { seed } else { (random >> 32) % (8 << (life % 4)) };
+            // Most is at stake just before an fsync, and few other cuts land there.
+            let is_at_sync = life > 0 && random >> 63 == 1;
+            // A third of the other cuts lose everything that is not synced.
+            let fates = if !is_at_sync && random.is_multiple_of(3) { 0 } else { random };
+            let most = if is_at_sync { 4 << (life % 3) } else { 8 << (life % 4) };
+            let operations = if life == 0 { seed } else { (random >> 32) % most };
             // The last life only checks what the last cut has left.
             if life < CUTS {
-                power.cut_after(operations.try_into().unwrap_or(u32::MAX), fates);
+                power.cut_after(operations.try_into().unwrap_or(u32::MAX), is_at_sync, fates);
             }
             let lived = self.live(power, &mut in_flight, fates, &mut cuts);
             lived.map_err(|found| {
@@ -76,7 +79,7 @@ impl<'a, B: Backend> Run<'a, B> {
             }
             self.model = later;
         }
-        if !power.was_written() {
+        if power.is_on() && !power.was_written() {
             let evidence =
                 "it has written nothing in the directory that loses power; open it there";
             return Err(violation("durable", evidence));

@@ -1,6 +1,7 @@
 //! The workload of the backend suite, and a model of what a store must hold after it.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use crate::types::digest::mix;
 use crate::{
@@ -145,6 +146,41 @@ impl<'a> Model<'a> {
             reset: true,
             changes,
         }
+    }
+
+    /// Starts a recovery from a backup, which skips to a later index and changes no row.
+    pub(super) fn skip(&mut self) -> Transaction {
+        let after = self.applied;
+        self.applied = LogIndex(after.0 + 1_000);
+        self.puts.clear();
+        Transaction { after, ..self.at_same_index(Vec::new()) }
+    }
+
+    /// Announces the recovery, by a row whose remaining time is above its TTL.
+    pub(super) fn announce(&mut self) -> Transaction {
+        let mut snapshot = self.lessor.snapshot();
+        let row = snapshot.announce(Duration::ZERO);
+        self.lessor.recover(Instant::ZERO, &snapshot).expect("the state is its own");
+        self.at_same_index(vec![Change::Write(Write::PutLease(row))])
+    }
+
+    /// Ends the recovery's wait, which retires every lease.
+    pub(super) fn retire(&mut self) -> Transaction {
+        // The model's clock stays at zero.
+        let mut waiting = self.lessor.clone();
+        waiting.promote(Instant::ZERO, Duration::ZERO);
+        waiting.handle_timeout(
+            Instant::ZERO.saturating_add(waiting.recovery_wait().unwrap_or_default()),
+        );
+        self.lessor.recover(Instant::ZERO, &waiting.snapshot()).expect("the state is its own");
+        let changes =
+            std::iter::from_fn(|| waiting.poll_effect()).filter_map(|it| self.change(it)).collect();
+        self.at_same_index(changes)
+    }
+
+    fn at_same_index(&self, changes: Vec<Change>) -> Transaction {
+        let Self { applied, .. } = *self;
+        Transaction { after: applied, applied, digest: self.lessor.digest(), reset: false, changes }
     }
 
     /// Grants many leases, or revokes them if they exist.

@@ -4,16 +4,16 @@ use proptest::strategy::{Strategy as _, ValueTree as _};
 use proptest::test_runner::{Config, RngSeed, TestRunner};
 use quickcheck::{Arbitrary, Gen};
 
-use crate::{Step, request, step};
+use crate::{Draw, Step, step};
 
-impl Arbitrary for Step {
+impl<C: Draw> Arbitrary for Step<C> {
     fn arbitrary(source: &mut Gen) -> Self {
         // `u64::arbitrary` favours a few extreme values, but a choice is uniform.
         let bytes = Vec::from_iter(0..=u8::MAX);
         let seed = [(); 8].map(|()| *source.choose(&bytes).expect("there are bytes"));
         let rng_seed = RngSeed::Fixed(u64::from_le_bytes(seed));
         let mut runner = TestRunner::new(Config { rng_seed, ..Config::default() });
-        step(request()).new_tree(&mut runner).expect("no step is rejected").current()
+        step(C::strategy()).new_tree(&mut runner).expect("no step is rejected").current()
     }
 
     fn shrink(&self) -> Box<dyn Iterator<Item = Self>> {
@@ -31,7 +31,22 @@ impl Arbitrary for Step {
             Self::PowerCut { after, seed } => {
                 Box::new((after, seed).shrink().map(|(after, seed)| Self::PowerCut { after, seed }))
             }
-            Self::Call(_) | Self::Demote | Self::Promote => quickcheck::empty_shrinker(),
+            Self::PowerCutAtSync { after, seed } => Box::new(
+                (after, seed).shrink().map(|(after, seed)| Self::PowerCutAtSync { after, seed }),
+            ),
+            Self::Repeat(times, choices) => {
+                Box::new(times.shrink().map(move |times| Self::Repeat(times, choices.clone())))
+            }
+            Self::Call(_)
+            | Self::Demote
+            | Self::Promote
+            | Self::PauseStandby(_)
+            | Self::FailWrite { .. }
+            | Self::FailSync { .. }
+            | Self::FillDisk { .. }
+            | Self::Backup
+            | Self::Restore
+            | Self::Configure { .. } => quickcheck::empty_shrinker(),
         }
     }
 }

@@ -6,9 +6,10 @@ use lessor::backend::{Backend, BackendError};
 use lessor::testing::{BackendSuite, BackendViolation, PowerSupply};
 
 use crate::Directory;
+use crate::directory::Fault;
 
 /// Each seed first cuts the power after as many disk operations, so these cover the creation of a store.
-const SEEDS: u64 = 48;
+const SEEDS: u64 = 64;
 
 /// Cuts the power of a store some hundred times, during its creation, its starts and its commits. After each cut it must
 /// open, with every commit that has returned, and with all or none of the one in flight.
@@ -40,8 +41,8 @@ pub fn check_backend<B: Backend>(
 }
 
 impl PowerSupply for Directory {
-    fn cut_after(&self, operations: u32, seed: u64) {
-        self.cut_power_after(operations, seed);
+    fn cut_after(&self, operations: u32, counts_only_syncs: bool, seed: u64) {
+        self.set_fuse(Fault::PowerCut { seed }, operations, counts_only_syncs);
     }
 
     fn cut(&self, seed: u64) {

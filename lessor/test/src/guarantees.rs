@@ -21,6 +21,7 @@ pub const MOST_MEMBERS: u8 = 7;
 pub struct Guarantees {
     durability: bool,
     standby: bool,
+    chosen_ids: bool,
     /// A bit for each kind of request that the host lacks.
     unserved: u16,
     fewest_members: u8,
@@ -42,6 +43,16 @@ impl Guarantees {
         Self { unserved, ..self }
     }
 
+    /// The host generates every lease ID, so no [`Request::Grant`] names one.
+    #[must_use]
+    pub const fn without_chosen_ids(self) -> Self {
+        Self { chosen_ids: false, ..self }
+    }
+
+    pub(crate) fn takes_chosen_ids(self) -> bool {
+        self.chosen_ids
+    }
+
     /// Two processes of the host run on one directory, and at most one of them serves. The other answers
     /// `NotPrimary`, and takes over by itself, or when it gets `Promote`. They lose power together.
     #[must_use]
@@ -52,7 +63,8 @@ impl Guarantees {
     /// Whether the host serves this request.
     #[must_use]
     pub fn serves(self, request: &Request) -> bool {
-        self.unserved & RequestKind::of(request).bit() == 0
+        let has_chosen_id = matches!(request, Request::Grant { id: Some(_), .. });
+        self.unserved & RequestKind::of(request).bit() == 0 && (self.chosen_ids || !has_chosen_id)
     }
 
     /// Under the simulator, the host runs alone. Generated scenarios have one member, and scenario files with more are rejected.
@@ -126,6 +138,7 @@ impl Default for Guarantees {
         Self {
             durability: true,
             standby: false,
+            chosen_ids: true,
             unserved: 0,
             fewest_members: 1,
             most_members: MOST_MEMBERS,

@@ -1,42 +1,31 @@
-//! Property tests for your own host of [`lessor`], in an ordinary `cargo test`.
+//! Property tests for your own service on [`lessor`], in an ordinary `cargo test`.
 //!
-//! Implement [`Host`], and [`check`] it against random [`steps`]: requests, waits, kills and power cuts. The host keeps
-//! its files in a real [`Directory`], with `std::fs` or any library, and time is virtual.
+//! Implement [`Host`], and a [`Model`] of what its clients know. A host of lessor's own requests
+//! needs no model: [`check`] it against random [`steps`]. Those are requests, waits, kills, power
+//! cuts and disk errors. The host keeps its files in a real [`Directory`], and time is virtual.
 //!
-//! ```
+//! ```should_panic
 //! use std::path::Path;
 //!
-//! use lessor::{Command, Config, Instant, Lessor, LogIndex, Request, Response};
-//! use lessor_test::{Call, Guarantees, Host, HostError, RequestKind};
+//! use lessor::{Config, Instant, Standalone, Start};
+//! use lessor_test::{Call, Guarantees, Host, HostError};
 //! use proptest::prelude::*;
 //!
-//! /// A host that only grants, and never runs its timer.
-//! struct Forgetful(Lessor);
+//! /// A host in memory, which forgets to run its timer.
+//! struct Cache(Standalone);
 //!
-//! impl Host for Forgetful {
+//! impl Host for Cache {
 //!     fn guarantees() -> Guarantees {
-//!         use RequestKind::{Grant, LeaseOf};
-//!         let others = RequestKind::ALL.into_iter().filter(|kind| ![Grant, LeaseOf].contains(kind));
-//!         Guarantees::default().without_durability().without_requests(others)
+//!         Guarantees::default().without_durability()
 //!     }
 //!
-//!     fn start(now: Instant, config: &Config, _: &Path) -> Result<Self, HostError> {
-//!         let mut lessor = Lessor::new(config);
-//!         lessor.promote(now, config.extend);
-//!         Ok(Self(lessor))
+//!     fn start(_: Instant, config: &Config, _: &Path) -> Result<Self, HostError> {
+//!         Ok(Self(Standalone::new(config, Start::new(0, 0))))
 //!     }
 //!
 //!     fn turn(&mut self, now: Instant, calls: Vec<Call>) -> Result<(), HostError> {
 //!         for call in calls {
-//!             let result = match call.request {
-//!                 Request::Grant { id, ttl } => {
-//!                     let id = id.or(lessor::LeaseId::new(9)).unwrap();
-//!                     let granted = Response::Granted { id, ttl, index: LogIndex(1) };
-//!                     self.0.apply(now, Command::Grant { id, ttl }).map(|()| granted)
-//!                 }
-//!                 _ => Ok(Response::LeaseOf(None)),
-//!             };
-//!             call.reply.send(result.map_err(Into::into));
+//!             call.reply.send(self.0.request(now, call.arrived, call.request));
 //!         }
 //!         Ok(())
 //!     }
@@ -46,12 +35,28 @@
 //!     }
 //! }
 //!
-//! let mut runner = proptest::test_runner::TestRunner::deterministic();
-//! let result = runner.run(&lessor_test::steps(), |steps| {
-//!     lessor_test::check::<Forgetful>(&steps)?;
-//!     Ok(())
-//! });
-//! assert!(result.is_err());
+//! proptest! {
+//! #   #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
+//! #   /*
+//!     #[test]
+//! #   */
+//!     fn cache_keeps_its_promises(steps in lessor_test::steps()) {
+//!         lessor_test::check::<Cache>(&steps)?;
+//!     }
+//! }
+//! # cache_keeps_its_promises();
+//! ```
+//!
+//! The test fails with the broken promise and the shrunk run, and a plain test to paste follows:
+//!
+//! ```text
+//! expected lease 1, whose TTL is 2s, to have ended at 3.001, got "look up lease 1: 0s of 2s left, no items" [H2, timely end]
+//!
+//!    0.000  the host starts
+//!    0.001  grant lease 1, ttl 1s: granted lease 1, ttl 2s, at #2
+//!    0.002    reads find lease 1
+//!    0.003  the clients wait for up to 9s
+//!    6.005  look up lease 1: 0s of 2s left, no items
 //! ```
 //!
 //! `docs/use/property-tests.md` is the guide. [`check_backend`] cuts the power of a `Backend`.
@@ -72,7 +77,8 @@ mod guarantees;
 #[doc(hidden)]
 pub mod history;
 mod host;
-mod judge;
+mod leases;
+mod model;
 mod run;
 mod step;
 #[cfg(feature = "proptest")]
@@ -94,11 +100,13 @@ pub use self::guarantees::MOST_MEMBERS;
 pub use self::guarantees::{Guarantees, RequestKind};
 #[doc(hidden)]
 pub use self::host::caught;
-pub use self::host::{Host, HostError};
-pub use self::run::check;
+pub use self::host::{Host, HostError, Restore};
+pub use self::leases::{GENERATED, Leases};
+pub use self::model::{Exchange, Model};
+pub use self::run::{check, check_model};
 pub use self::step::Step;
 #[cfg(feature = "proptest")]
-pub use self::strategy::{command, item, lease_id, request, step, steps, ttl};
+pub use self::strategy::{Draw, command, item, lease_id, request, step, steps, steps_of, ttl};
 pub use self::transcript::Transcript;
 
 /// Locks a mutex. Poison is ignored, because a host may panic while it writes.

@@ -1,18 +1,25 @@
 //! What a test does to a host. A step prints as the Rust expression that creates it.
 
+use std::any::{Any, type_name};
 use std::fmt;
 
 use lessor::{HostCommand, Item, Lease, LeaseId, Request, Ttl};
 
+use crate::GENERATED;
+use crate::failure::short_name;
+
 /// One step of a test. A step that the host's [`Guarantees`](crate::Guarantees) exclude is skipped.
+///
+/// `C` is the [choice](crate::Model::Choice) from which the model makes a request.
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Step {
+pub enum Step<C = Request> {
     /// A request arrives, and the host has turns until it has answered every request.
-    Call(Request),
+    Call(C),
     /// A request arrives, but waits for the next turn. So it overlaps with later ones, or is handled late.
-    Queue(Request),
-    /// This many milliseconds pass, and the host has a turn at each of its deadlines.
+    Queue(C),
+    /// This many milliseconds pass, and the host has a turn at each of its deadlines. Beyond 10 s, the wait ends after
+    /// 40 turns.
     Wait(u32),
     /// This many milliseconds pass, during which the host is busy and has no turn.
     Stall(u32),
@@ -41,21 +48,73 @@ pub enum Step {
     /// The standby gets `Promote` while the primary runs, which it may refuse.
     Promote,
     /// As [`Call`](Self::Call), at the standby.
-    CallStandby(Request),
+    CallStandby(C),
+    /// The standby reads its clock for its next turn, and this many milliseconds pass. It has that turn only when a
+    /// client needs it, as after the primary's end.
+    PauseStandby(u32),
+    /// These calls are made this many times, so that the store grows and compacts.
+    Repeat(u16, Vec<C>),
+    /// As [`PowerCut`](Self::PowerCut), just before an fsync, when most is at stake.
+    PowerCutAtSync {
+        /// How many fsyncs still happen.
+        after: u8,
+        /// Decides what survives.
+        seed: u8,
+    },
+    /// One write of the next step fails, or one change of a name. After any error of its disk, a process may exit, or
+    /// drop its replies.
+    FailWrite {
+        /// How many such operations still succeed.
+        after: u8,
+    },
+    /// One fsync of the next step fails. The file keeps what a power cut would leave, so a second fsync saves no more.
+    FailSync {
+        /// How many fsyncs still succeed.
+        after: u8,
+        /// Decides what survives.
+        seed: u8,
+    },
+    /// The disk is full until the next step has ended.
+    FillDisk {
+        /// How many writes at the end of a file still succeed.
+        after: u8,
+    },
+    /// The directory is copied, if the host has a [`restore`](crate::Host::restore).
+    Backup,
+    /// The host stops, and the last copy is put back. Without one, a copy is taken first.
+    Restore,
+    /// The settings of the whole run, in milliseconds. Only the first such step counts.
+    Configure {
+        /// Default 3,000.
+        checkpoint_interval: u32,
+        /// Default 2,000.
+        min_ttl: u32,
+        /// Default 1,000.
+        extend: u32,
+    },
 }
 
-impl Step {
+impl<C> Step<C> {
     pub(crate) fn is_failure(&self) -> bool {
-        matches!(self, Self::Kill { .. } | Self::KillAtSync { .. } | Self::PowerCut { .. })
+        matches!(
+            self,
+            Self::Kill { .. }
+                | Self::KillAtSync { .. }
+                | Self::PowerCut { .. }
+                | Self::PowerCutAtSync { .. }
+                | Self::FailWrite { .. }
+                | Self::FailSync { .. }
+                | Self::FillDisk { .. }
+        )
     }
 }
 
-impl fmt::Debug for Step {
+impl<C: fmt::Debug + 'static> fmt::Debug for Step<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Step::")?;
         match self {
-            Self::Call(it) => write!(f, "Call(Request::{})", request(it)),
-            Self::Queue(it) => write!(f, "Queue(Request::{})", request(it)),
+            Self::Call(it) => write!(f, "Call({})", choice(it)),
+            Self::Queue(it) => write!(f, "Queue({})", choice(it)),
             Self::Wait(millis) => write!(f, "Wait({millis})"),
             Self::Stall(millis) => write!(f, "Stall({millis})"),
             Self::Kill { after } => write!(f, "Kill {{ after: {after} }}"),
@@ -66,8 +125,45 @@ impl fmt::Debug for Step {
             Self::Clock(secs) => write!(f, "Clock({secs})"),
             Self::Demote => f.write_str("Demote"),
             Self::Promote => f.write_str("Promote"),
-            Self::CallStandby(it) => write!(f, "CallStandby(Request::{})", request(it)),
+            Self::CallStandby(it) => write!(f, "CallStandby({})", choice(it)),
+            Self::PauseStandby(millis) => write!(f, "PauseStandby({millis})"),
+            Self::Repeat(times, all) => {
+                write!(
+                    f,
+                    "Repeat({times}, vec![{}])",
+                    Vec::from_iter(all.iter().map(choice)).join(", ")
+                )
+            }
+            Self::PowerCutAtSync { after, seed } => {
+                write!(f, "PowerCutAtSync {{ after: {after}, seed: {seed} }}")
+            }
+            Self::FailWrite { after } => write!(f, "FailWrite {{ after: {after} }}"),
+            Self::FailSync { after, seed } => {
+                write!(f, "FailSync {{ after: {after}, seed: {seed} }}")
+            }
+            Self::FillDisk { after } => write!(f, "FillDisk {{ after: {after} }}"),
+            Self::Backup => f.write_str("Backup"),
+            Self::Restore => f.write_str("Restore"),
+            Self::Configure { checkpoint_interval, min_ttl, extend } => write!(
+                f,
+                "Configure {{ checkpoint_interval: {checkpoint_interval}, min_ttl: {min_ttl}, extend: {extend} }}"
+            ),
         }
+    }
+}
+
+/// A derived `Debug` is an expression, except that it leaves out the name of an enum.
+fn choice<C: fmt::Debug + 'static>(choice: &C) -> String {
+    if let Some(own) = (choice as &dyn Any).downcast_ref() {
+        return format!("Request::{}", request(own));
+    }
+    let name = short_name(type_name::<C>());
+    let text = format!("{choice:?}");
+    let first = text.split([' ', '(']).next().unwrap_or_default();
+    if first.starts_with(char::is_uppercase) && first != name {
+        format!("{name}::{text}")
+    } else {
+        text
     }
 }
 
@@ -126,11 +222,17 @@ fn optional(value: Option<String>) -> String {
     value.map_or("None".to_owned(), |value| format!("Some({value})"))
 }
 
-fn optional_id(id: Option<LeaseId>) -> String {
-    id.map_or("None".to_owned(), |id| format!("LeaseId::new({})", id.get()))
+fn optional_id(lease: Option<LeaseId>) -> String {
+    match lease {
+        None | Some(GENERATED) => optional(lease.map(id)),
+        Some(id) => format!("LeaseId::new({})", id.get()),
+    }
 }
 
 fn id(id: LeaseId) -> String {
+    if id == GENERATED {
+        return "lessor_test::GENERATED".to_owned();
+    }
     format!("LeaseId::new({}).unwrap()", id.get())
 }
 

@@ -70,6 +70,10 @@ impl Recorder {
     /// Takes this thread's lines of `tracing`, until the result is dropped.
     #[cfg(feature = "tracing")]
     pub(crate) fn capture(&self) -> tracing::subscriber::DefaultGuard {
+        // While there is only one subscriber, `tracing` asks that of the first thread to reach a call
+        // site whether any wants its lines. A second makes it ask them all.
+        static SECOND: std::sync::OnceLock<tracing::Dispatch> = std::sync::OnceLock::new();
+        SECOND.get_or_init(|| tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new()));
         let logged = self.logged.clone();
         let format = tracing_subscriber::fmt().without_time().with_ansi(false);
         let subscriber =

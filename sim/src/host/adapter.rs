@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use lessor::driver::{CallError, Runtime as _};
 use lessor::{Error, Instant, Request, RequestError};
-use lessor_test::{Call, Directory, Replies, caught};
+use lessor_test::{Call, Replies, caught};
 use send_wrapper::SendWrapper;
 use tokio::sync::{mpsc, oneshot};
 
@@ -17,6 +17,7 @@ use crate::world::Sharing;
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a standby has to take over by itself, before its operator promotes it.
 const PROMOTION_DELAY: Duration = Duration::from_secs(1);
+const LONGEST_PAUSE: Duration = Duration::from_secs(5);
 
 pub(super) struct Adapter<H>(pub(super) PhantomData<fn() -> H>);
 
@@ -38,7 +39,6 @@ impl<H: lessor_test::Host + 'static> Host for Adapter<H> {
         })?);
         let calls = Calls {
             replies: Replies::new(&directory),
-            directory,
             runtime: runtime.clone(),
             news: Arc::default(),
         };
@@ -64,9 +64,24 @@ impl<H: lessor_test::Host + 'static> Host for Adapter<H> {
                 () = runtime.sleep_until(deadline) => {}
             }
             let now = runtime.now();
+            let is_idle = turn.is_empty();
             turn.extend(
                 role.poll_request(now, &seat, H::guarantees()).map(|request| calls.probe(request)),
             );
+            // A standby is paused after it has read its clock, for as long as no client needs it.
+            let has_primary =
+                || seat.shared.world().reported_primary().is_some_and(|it| it != seat.member);
+            while is_idle
+                && inbox.is_empty()
+                && has_primary()
+                && runtime.now() < now.saturating_add(LONGEST_PAUSE)
+            {
+                tokio::select! {
+                    biased;
+                    () = seat.stopped() => return Ok(()),
+                    () = seat.shared.time.sleep(PROBE_INTERVAL) => {}
+                }
+            }
             caught(|| host.turn(now, turn))?;
             calls.replies.poll();
             let news = lock(&calls.news).take();
@@ -79,7 +94,6 @@ impl<H: lessor_test::Host + 'static> Host for Adapter<H> {
 #[derive(Clone)]
 struct Calls {
     replies: Replies,
-    directory: Directory,
     runtime: SimRuntime,
     /// Whether the process is the primary, if a response has just shown that.
     news: Arc<Mutex<Option<bool>>>,
@@ -102,19 +116,15 @@ impl Calls {
             let (reply, response) = oneshot::channel();
             let is_demotion = request == Request::Demote;
             let news = calls.news.clone();
-            let deliver = move |answer: Result<_, _>| {
+            let deliver = move |answer: Option<Result<_, _>>| {
+                let answer = answer.unwrap_or(Err(RequestError::Unknown));
                 if answer.as_ref().map_or_else(is_not_primary, |_| is_demotion) {
                     *lock(&news) = Some(false);
                 }
                 // The client may have given up.
                 let _ = reply.send(answer);
             };
-            let _ = sender.send(calls.replies.call(
-                &calls.directory,
-                request,
-                calls.runtime.now(),
-                deliver,
-            ));
+            let _ = sender.send(calls.replies.call(request, calls.runtime.now(), deliver));
             let SimRuntime { shared, member } = calls.runtime.clone();
             async move {
                 let answer = response.await.unwrap_or(Err(RequestError::Unknown));
@@ -133,9 +143,9 @@ impl Calls {
     fn probe(&self, request: Request) -> Call {
         let news = self.news.clone();
         let is_read = request != Request::Promote;
-        self.replies.call(&self.directory, request, self.runtime.now(), move |answer| {
+        self.replies.call(request, self.runtime.now(), move |answer| {
             let is_served =
-                matches!(answer, Ok(_) | Err(RequestError::Refused(Error::LeaseNotFound)));
+                matches!(answer, Some(Ok(_) | Err(RequestError::Refused(Error::LeaseNotFound))));
             if is_read && is_served {
                 *lock(&news) = Some(true);
             }

@@ -45,7 +45,9 @@ fn each_mistake_is_found() {
         (testbed::<Alone<{ standby::EARLY_RESPONSE }>>(), false),
         (testbed::<Alone<{ standby::STORED_DEADLINE }>>(), false),
         (testbed::<Alone<{ standby::SECOND_TRANSACTION }>>(), false),
+        (testbed::<Alone<{ standby::TIME_LEFT_IS_FROZEN }>>(), false),
         (testbed::<Standby<{ standby::NO_LOCK }>>(), false),
+        (testbed::<Standby<{ standby::STALE_TIME }>>(), false),
     ]
     .into_iter()
     .enumerate()

@@ -198,10 +198,12 @@ impl Disk {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         // A change in a directory that is gone for good is no loss.
         self.collect_garbage();
+        let pending = self.names.unsynced().clamp(1, 64) as u64;
         let mut losses = self.names.cut(match seed {
             0 => u64::MAX,
             1 => 0,
             // A loss takes later changes of the name with it, so most survive.
+            _ if random.next_u64().is_multiple_of(2) => 1 << (random.next_u64() % pending),
             _ => random.next_u64() & random.next_u64(),
         });
         let tree = self.tree(ROOT, &self.root).into_iter();

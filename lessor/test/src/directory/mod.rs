@@ -92,7 +92,7 @@ struct Fuse {
 }
 
 #[derive(Clone, Copy)]
-enum Fault {
+pub(crate) enum Fault {
     Kill,
     PowerCut { seed: u64 },
 }
@@ -163,8 +163,7 @@ impl Directory {
     /// Lets this many more disk operations happen, and [cuts the power](Self::cut_power) before the next. An operation
     /// is a write, an fsync, or a change of a length or a name.
     pub fn cut_power_after(&self, operations: u32, seed: u64) {
-        lock(&self.0.state).fuse =
-            Some(Fuse { fault: Fault::PowerCut { seed }, operations, counts_only_syncs: false });
+        self.set_fuse(Fault::PowerCut { seed }, operations, false);
     }
 
     /// Kills the process: its disk operations fail, and nothing that it does from now on counts. Drop the code that uses
@@ -175,13 +174,11 @@ impl Directory {
 
     /// Lets this many more disk operations happen, and [kills](Self::kill) the process before the next.
     pub fn kill_after(&self, operations: u32) {
-        lock(&self.0.state).fuse =
-            Some(Fuse { fault: Fault::Kill, operations, counts_only_syncs: false });
+        self.set_fuse(Fault::Kill, operations, false);
     }
 
-    pub(crate) fn kill_at_sync(&self, operations: u32) {
-        lock(&self.0.state).fuse =
-            Some(Fuse { fault: Fault::Kill, operations, counts_only_syncs: true });
+    pub(crate) fn set_fuse(&self, fault: Fault, operations: u32, counts_only_syncs: bool) {
+        lock(&self.0.state).fuse = Some(Fuse { fault, operations, counts_only_syncs });
     }
 
     /// Whether neither a power cut nor a kill has come since the last restart. A write counts as acknowledged only if

@@ -190,6 +190,10 @@ impl Names {
         kept
     }
 
+    pub(super) fn unsynced(&self) -> usize {
+        self.unsynced.len()
+    }
+
     /// How much a collection of garbage has to visit.
     pub(super) fn len(&self) -> usize {
         self.durable.len() + self.unsynced.len()

@@ -10,7 +10,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use lessor::{Item, LeaseId, LogIndex, Request, RequestError, Response, Ttl};
+use lessor::{
+    Item, LeaseId, LeaseRecord, LeaseStatus, LogIndex, Request, RequestError, Response, TimeToLive,
+    Ttl,
+};
 
 pub use self::call::{Call, Evidence, Interval, moment};
 pub use self::rules::{Contradiction, RULES, Rule};
@@ -117,6 +120,11 @@ impl History {
         self.lease_mut(id).seen.is_retired = true;
     }
 
+    /// Notes that a recovery may have retired any lease.
+    pub(crate) fn handle_restore(&mut self) {
+        self.leases.values_mut().for_each(|lease| lease.seen.is_retired = true);
+    }
+
     pub fn handle_fast_clock(&mut self) {
         self.clocks_hold_since = Duration::MAX;
     }
@@ -193,6 +201,17 @@ impl History {
         during: Interval,
     ) -> impl Iterator<Item = (Interval, LeaseId)> {
         earlier(self.items.get(item).map(|item| &item.seen.holders), during)
+    }
+
+    /// Returns an earlier call which guarantees that the lease holds the item throughout `during`.
+    pub fn must_hold(&self, item: &Item, id: LeaseId, during: Interval) -> Option<Interval> {
+        self.promise(id, during)?;
+        let mut held =
+            self.holders(item, during).filter(|(_, holder)| *holder == id).map(|(held, _)| held);
+        // After a grant, the promise may be that of a later lease with the same ID.
+        held.find(|held| {
+            !self.may_be_granted_after(id, *held) && !self.may_be_released_after(item, id, *held)
+        })
     }
 
     /// The leases that detached the item in calls before `during`.
@@ -337,6 +356,10 @@ impl History {
             | (&Request::Renew { id }, &Response::Renewed { ttl }) => {
                 keep_recent(&mut self.lease_mut(id).seen.promises, (during, ttl));
             }
+            (_, &Response::TimeToLive(Some(TimeToLive { record, remaining, .. })))
+            | (_, &Response::Lookup(Some(LeaseStatus { record, remaining, .. }))) => {
+                self.record_remaining(during, record, remaining);
+            }
             (Request::Claim { items, .. }, &Response::Applied { index }) => {
                 for item in items {
                     keep_recent(&mut self.item_mut(item).tokens, (during, index));
@@ -348,6 +371,22 @@ impl History {
                 }
             }
             _ => {}
+        }
+    }
+
+    /// The time left that a read tells is a promise too. A promotion keeps it only up to the TTL,
+    /// and only if it does not start from a checkpoint.
+    fn record_remaining(&mut self, during: Interval, record: LeaseRecord, remaining: Duration) {
+        let millis = u64::try_from(remaining.as_millis()).unwrap_or(u64::MAX);
+        let left = Ttl::from_millis(millis).min(record.ttl);
+        let end = |(call, ttl): &(Interval, Ttl)| call.sent.saturating_add((*ttl).into());
+        let promises = &mut self.lease_mut(record.id).seen.promises;
+        // Reads are frequent, and must not displace the other promises.
+        let adds_time = promises
+            .last()
+            .is_none_or(|last| end(&(during, left)) > end(last).saturating_add(READ_MARGIN));
+        if millis > 0 && record.remaining.is_none() && adds_time {
+            keep_recent(promises, (during, left));
         }
     }
 
@@ -408,3 +447,5 @@ fn keep_recent<T>(entries: &mut Vec<T>, entry: T) {
 
 /// How many responses of each kind are kept for a lease or an item.
 const RECENT: usize = 8;
+/// A read counts as a promise if it adds more than this, so a host may round its times up to seconds.
+const READ_MARGIN: Duration = Duration::from_millis(1_100);

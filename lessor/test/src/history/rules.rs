@@ -81,12 +81,9 @@ fn final_release(history: &History, item: &Item, id: LeaseId, call: Call<'_>) ->
 fn single_holder(history: &History, call: Call<'_>, _: &[Ttl]) -> Verdict {
     all(call.evidence().filter_map(|evidence| {
         let Evidence::Holder(item, shown) = evidence else { return None };
-        let bound = history.holders(item, call.during).filter(|&(held, id)| {
-            history.promise(id, call.during).is_some()
-                // Otherwise the promise may be that of a later lease with the same ID.
-                && !history.may_be_granted_after(id, held)
-                && !history.may_be_released_after(item, id, held)
-        });
+        let holders = history.holders(item, call.during);
+        let bound =
+            holders.filter_map(|(_, id)| Some((history.must_hold(item, id, call.during)?, id)));
         let mut bound = bound.peekable();
         bound.peek()?;
         Some(bound.find(|(_, id)| shown != Some(*id)).map_or(Ok(()), |(held, id)| {

@@ -1,44 +1,57 @@
 //! Runs the steps of a test.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use lessor::{Config, Instant, Item, LeaseId, Request, RequestError, Response, Ttl};
+use lessor::{Config, Instant, Ttl};
 
+use self::backup::Backup;
 use self::calls::Pending;
+use self::faults::{Armed, DiskErrors};
 use self::process::Process;
-use crate::call::Answer;
-use crate::failure::{Property, Violation};
+use crate::failure::{Property, Violation, pasted_test};
 use crate::history::moment;
-use crate::judge::Judge;
+use crate::model::{Delays, Event};
 use crate::transcript::Recorder;
-use crate::{Directory, Failure, Guarantees, Host, HostError, Step, Transcript};
+use crate::{
+    Directory, Exchange, Failure, Guarantees, Host, HostError, Leases, Model, Restore, Step,
+    Transcript,
+};
 
+mod backup;
 mod calls;
+mod faults;
+mod panics;
 mod process;
 mod roles;
+mod watchdog;
 
 const RESPONSE: Property = ("H4", "response");
 const TIMER: Property = ("H5", "timer");
 const OWN_FILES: Property = ("H6", "own files");
 const INVARIANT: Property = ("H7", "invariant");
+const MODEL: Property = ("H9", "your model");
 const SPURIOUS_EXIT: Property = ("S43", "no spurious exit");
 
 /// The time between two turns, so that a response precedes the next request.
 const TICK: Duration = Duration::from_millis(1);
 
-/// How often the state is read while the last leases expire.
-const FINAL_READS: u32 = 12;
+/// How often the probes are sent while the last leases expire.
+const FINAL_PROBES: u32 = 12;
+/// How often they are sent during a wait. A probe wakes the host, so a late timer must show before the next.
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+/// A wait ends early once it has had both this time and these turns.
+const LONG_WAIT: (Duration, u32) = (Duration::from_secs(10), 40);
 
 pub(crate) const NO_FSYNC: &str = "No fsync was seen. If the code does sync, it uses a raw system call or io_uring, which this test \
     cannot see.";
 
-/// Runs a host in a new directory through the steps, and checks every response.
+/// Runs a host of lessor's own requests through the steps, and checks every response.
 ///
-/// It reads the state back between the steps. After the last, it cuts the power, lets every lease expire, and cuts the
-/// power again. Finally it asks for a lease ID and for fencing tokens, before and after one more cut.
+/// It is [`check_model`] with the model [`Leases`], which at the end also asks for a lease ID and
+/// for fencing tokens, before and after one more cut.
 ///
 /// # Errors
 ///
@@ -48,74 +61,102 @@ pub(crate) const NO_FSYNC: &str = "No fsync was seen. If the code does sync, it 
 ///
 /// If no temporary directory can be written.
 pub fn check<H: Host>(steps: &[Step]) -> Result<Transcript, Failure> {
-    let start: Start<'_> = |now, config, directory| Ok(Box::new(H::start(now, config, directory)?));
-    check_erased(std::any::type_name::<H>(), Run::new(start, H::guarantees()), steps)
+    check_model::<H, Leases>(steps)
+}
+
+/// Runs a host in a new directory through the steps, and passes every answer to a new model.
+///
+/// The model's probes follow each step. After the last, the power fails, the leases get the time to
+/// expire, and the power fails again.
+///
+/// # Errors
+///
+/// The first promise that the host breaks.
+///
+/// # Panics
+///
+/// If no temporary directory can be written, or if the model panics.
+pub fn check_model<H: Host<M>, M: Model>(steps: &[Step<M::Choice>]) -> Result<Transcript, Failure> {
+    let host = Erased {
+        start: |now, config, directory| Ok(Box::new(H::start(now, config, directory)?)),
+        restore: H::restore(),
+    };
+    check_erased(&host, H::guarantees(), std::any::type_name::<H>(), steps)
 }
 
 /// The runner does not know the host's type, so that a test does not compile it again for each host.
-type Start<'h> = fn(Instant, &Config, &Path) -> Result<Box<dyn Host + 'h>, HostError>;
-
-fn check_erased(
-    host: &'static str,
-    mut run: Run<'_>,
-    steps: &[Step],
-) -> Result<Transcript, Failure> {
-    #[cfg(feature = "tracing")]
-    let _captured = run.recorder.capture();
-    let result = run.take_all(steps);
-    run.recorder.take_logged(run.now);
-    let transcript = run.recorder.finish();
-    let directory = run.directory.clone();
-    let needs_files = run.guarantees.is_durable() && run.has_changed && directory.can_cut_power();
-    let violation = if needs_files && !directory.was_written() {
-        let expected = "a durable host to write in the directory that `start` gets";
-        let got = "no write there; keep its files in that directory, or declare `Guarantees::without_durability`";
-        Some(Violation::new(OWN_FILES, expected, got))
-    } else {
-        result.err()
-    };
-    let lacks_fsync = directory.was_written() && !directory.was_synced() && run.has_lost;
-    directory.kill();
-    (0..run.processes.len()).for_each(|process| run.end(process));
-    let Some(mut violation) = violation else { return Ok(transcript) };
-    violation.message = run.recorder.stable(&violation.message);
-    let note = lacks_fsync.then_some(NO_FSYNC);
-    Err(Failure { violation, note, transcript, host, steps: steps.to_vec() })
+struct Erased<'h, M> {
+    start: Start<'h, M>,
+    restore: Option<Restore>,
 }
 
-struct Run<'h> {
-    start_host: Start<'h>,
+type Start<'h, M> = fn(Instant, &Config, &Path) -> Result<Box<dyn Host<M> + 'h>, HostError>;
+
+fn check_erased<M: Model>(
+    host: &Erased<'_, M>,
+    guarantees: Guarantees,
+    name: &str,
+    steps: &[Step<M::Choice>],
+) -> Result<Transcript, Failure> {
+    let test = Arc::new(pasted_test::<M>(name, steps));
+    watchdog::watch(&test);
+    let run = |first_cut| Run::new(host, guarantees, steps).finish(steps, first_cut, &test);
+    match run(true) {
+        // The first cut of the closing must not seem to be a cause if it is none.
+        (Err(failure), Stage::Expiry) => match run(false) {
+            (Err(simpler), Stage::Expiry) => Err(simpler),
+            _ => Err(failure),
+        },
+        (result, _) => result,
+    }
+}
+
+/// How far a run has got.
+#[derive(Clone, Copy)]
+enum Stage {
+    Steps,
+    Expiry,
+    LastCuts,
+}
+
+type Answers<M> = Arc<Mutex<Vec<(u64, Option<<M as Model>::Answer>)>>>;
+
+struct Run<'h, M: Model> {
+    host: Erased<'h, M>,
     config: Config,
     guarantees: Guarantees,
     directory: Directory,
+    model: M,
+    stage: Stage,
     /// The true time.
     now: Duration,
     /// What the clock of a new process shows.
     origin: Duration,
+    delays: Delays,
     /// One process, or two with a standby. `None` while it is down.
-    processes: Vec<Option<Process<'h>>>,
+    processes: Vec<Option<Process<'h, M>>>,
     /// The process that served last, and the one that had the last turn.
     primary: usize,
     active: usize,
     /// Whether `primary` is known to serve.
     is_served: bool,
-    /// The failure that waits for the next step.
-    armed: Option<Step>,
-    pending: BTreeMap<u64, Pending>,
+    armed: Option<Armed>,
+    disk_errors: DiskErrors,
+    backup: Option<Backup>,
+    /// Whether no process has served since a backup was put back.
+    is_restored: bool,
+    pending: BTreeMap<u64, Pending<M>>,
     last_call: u64,
-    /// The responses of the current turn.
-    responses: Arc<Mutex<Vec<(u64, Answer)>>>,
-    /// The responses since the host last had no open call.
-    answers: BTreeMap<u64, Answer>,
-    /// The leases and items that requests have named, which are read back.
-    leases: BTreeSet<LeaseId>,
-    items: BTreeSet<Item>,
-    /// What the last reads showed, in words.
+    /// The answers of the current turn.
+    answers: Answers<M>,
+    /// The calls that have ended since the host last had no open call.
+    exchanges: BTreeMap<u64, Exchange<M>>,
+    /// What the last probes showed, in words.
     state: String,
-    /// Whether the host has acknowledged a grant, and whether a power cut has lost anything.
-    has_changed: bool,
+    /// Whether a power cut has lost anything.
     has_lost: bool,
-    judge: Judge,
+    /// Whether a failure has kept a disk operation from happening.
+    was_interrupted: bool,
     recorder: Recorder,
 }
 
@@ -123,7 +164,15 @@ struct Run<'h> {
 enum Stop {
     /// The kill or the power cut has come.
     Failed,
+    /// This process ends after an error of its disk, in this way.
+    Exit(usize, String),
     Violated(Violation),
+}
+
+impl Stop {
+    fn unserved(process: usize) -> Self {
+        Self::Exit(process, "does not serve, and is restarted".to_owned())
+    }
 }
 
 impl From<Violation> for Stop {
@@ -132,193 +181,227 @@ impl From<Violation> for Stop {
     }
 }
 
-impl<'h> Run<'h> {
-    fn new(start_host: Start<'h>, guarantees: Guarantees) -> Self {
-        let config = Config::default().with_checkpoint_interval(Duration::from_secs(3));
+impl<'h, M: Model> Run<'h, M> {
+    fn new(host: &Erased<'h, M>, guarantees: Guarantees, steps: &[Step<M::Choice>]) -> Self {
+        let config = config(steps);
         let directory = Directory::new().expect("a temporary directory can be created");
+        let mut model = M::default();
+        model.hear(Event::Began(&config, guarantees));
+        let Config { min_ttl, extend, .. } = config;
         Self {
-            judge: Judge::new(config.clone(), guarantees.is_durable()),
+            host: Erased { ..*host },
             recorder: Recorder::new(directory.clone()),
-            start_host,
+            disk_errors: DiskErrors::new(&directory),
             config,
             guarantees,
             directory,
+            model,
+            stage: Stage::Steps,
             now: Duration::ZERO,
             origin: Duration::ZERO,
+            delays: Delays {
+                min_ttl,
+                extend,
+                promoted_at: Duration::ZERO,
+                stalled_until: Duration::ZERO,
+            },
             processes: (0..=u8::from(guarantees.has_standby())).map(|_| None).collect(),
             primary: 0,
             active: 0,
             is_served: false,
             armed: None,
+            backup: None,
+            is_restored: false,
             pending: BTreeMap::new(),
             last_call: 0,
-            responses: Arc::default(),
-            answers: BTreeMap::new(),
-            leases: BTreeSet::new(),
-            items: BTreeSet::new(),
-            state: calls::NO_LEASES.to_owned(),
-            has_changed: false,
+            answers: Arc::default(),
+            exchanges: BTreeMap::new(),
+            state: M::describe_probes(&[]),
             has_lost: false,
+            was_interrupted: false,
         }
     }
 
-    fn take_all(&mut self, steps: &[Step]) -> Result<(), Violation> {
+    fn finish(
+        mut self,
+        steps: &[Step<M::Choice>],
+        first_cut: bool,
+        test: &str,
+    ) -> (Result<Transcript, Failure>, Stage) {
+        #[cfg(feature = "tracing")]
+        let _captured = self.recorder.capture();
+        let result = self.take_all(steps).and_then(|()| self.close(first_cut));
+        self.recorder.take_logged(self.now);
+        let transcript = self.recorder.finish();
+        let directory = self.directory.clone();
+        let needs_files =
+            self.guarantees.is_durable() && self.model.needs_files() && directory.can_cut_power();
+        let violation = if needs_files && !directory.was_written() && !self.was_interrupted {
+            let expected = "a durable host to write in the directory that `start` gets";
+            let got = "no write there; keep its files in that directory, or declare `Guarantees::without_durability`";
+            Some(Violation::new(OWN_FILES, expected, got))
+        } else {
+            result.err()
+        };
+        let lacks_fsync = directory.was_written() && !directory.was_synced() && self.has_lost;
+        directory.kill();
+        (0..self.processes.len()).for_each(|process| drop(self.drop_process(process)));
+        let Some(mut violation) = violation else { return (Ok(transcript), self.stage) };
+        violation.message = self.recorder.stable(&violation.message);
+        let note = lacks_fsync.then_some(NO_FSYNC);
+        (Err(Failure { violation, note, transcript, test: test.to_owned() }), self.stage)
+    }
+
+    fn take_all(&mut self, steps: &[Step<M::Choice>]) -> Result<(), Violation> {
         let steps = Vec::from_iter(steps.iter().filter(|step| self.applies(step)));
         for (position, step) in steps.iter().enumerate() {
             if step.is_failure() {
                 self.arm(step)?;
-            } else if let Step::Clock(secs) = step {
+                continue;
+            }
+            if let Step::Clock(secs) = step {
                 self.origin = Duration::from_secs((*secs).into());
+                continue;
+            }
+            if let (Step::Restore, Some(restore)) = (step, self.host.restore) {
+                self.restore(restore)?;
             } else {
                 self.attempt(|run| run.take(step))?;
-                // A read would give the host a turn before the next failure, or handle the queued requests.
-                let is_next_failure = steps.get(position + 1).is_some_and(|it| it.is_failure());
-                if self.pending.is_empty() && !matches!(step, Step::Stall(_)) && !is_next_failure {
-                    self.attempt(Self::read_back)?;
-                }
+            }
+            // A probe would give the host a turn before the next failure, or handle the queued requests.
+            let is_next_failure = steps.get(position + 1).is_some_and(|it| it.is_failure());
+            if self.pending.is_empty() && !matches!(step, Step::Stall(_)) && !is_next_failure {
+                self.attempt(Self::probe)?;
             }
         }
+        Ok(())
+    }
+
+    fn close(&mut self, first_cut: bool) -> Result<(), Violation> {
         self.attempt(Self::settle)?;
-        self.attempt(Self::read_back)?;
-        self.cut_and_read_back()?;
-        // A lease that ends early shows only until its proper end.
-        let interval = (self.judge.last_end(self.now) - self.now) / FINAL_READS;
-        for _ in 0..FINAL_READS {
-            self.attempt(|run| run.wait_until(run.now + interval))?;
-            self.attempt(Self::read_back)?;
+        self.attempt(Self::probe)?;
+        self.stage = Stage::Expiry;
+        if first_cut {
+            self.cut_and_probe()?;
         }
-        self.cut_and_read_back()?;
-        self.check_counters()
+        let (time, steps) = self.model.closing();
+        self.recorder
+            .push(self.now, format_args!("the clients wait until {}", moment(self.now + time)));
+        // A lease that ends early shows only until its proper end.
+        for _ in 0..FINAL_PROBES {
+            self.attempt(|run| run.wait_until(run.now + time / FINAL_PROBES))?;
+            self.attempt(Self::probe)?;
+        }
+        self.stage = Stage::LastCuts;
+        self.cut_and_probe()?;
+        self.take_all(&steps)
     }
 
-    /// No ID or token may be issued again, not even the token of a claim that changes nothing else.
-    fn check_counters(&mut self) -> Result<(), Violation> {
-        let grant = Request::Grant { id: None, ttl: Ttl::from_secs(60) };
-        let mut claim = None;
-        self.attempt(|run| {
-            if let Some(Response::Granted { id, .. }) = run.try_call(grant.clone())? {
-                let claim = claim.insert(Request::Claim { id, items: vec!["z".into()] });
-                run.try_call(claim.clone())?;
-                run.try_call(claim.clone())?;
-            }
-            Ok(())
-        })?;
-        self.cut_and_read_back()?;
-        self.attempt(|run| {
-            claim.into_iter().chain([grant]).try_for_each(|it| run.try_call(it).map(drop))
-        })
-    }
-
-    fn applies(&self, step: &Step) -> bool {
-        let serves = |request| self.guarantees.serves(request);
+    fn applies(&self, step: &Step<M::Choice>) -> bool {
         match step {
-            Step::Call(request) | Step::Queue(request) => serves(request),
-            Step::CallStandby(request) => self.guarantees.has_standby() && serves(request),
-            Step::Demote => self.guarantees.has_standby() && serves(&Request::Demote),
-            Step::Promote => self.guarantees.has_standby() && serves(&Request::Promote),
-            Step::Wait(_)
+            Step::CallStandby(_) | Step::PauseStandby(_) | Step::Demote | Step::Promote => {
+                self.guarantees.has_standby()
+            }
+            Step::Backup | Step::Restore => self.host.restore.is_some(),
+            Step::Configure { .. } => false,
+            Step::Call(_)
+            | Step::Queue(_)
+            | Step::Repeat(..)
+            | Step::Wait(_)
             | Step::Stall(_)
             | Step::Kill { .. }
             | Step::KillAtSync { .. }
             | Step::PowerCut { .. }
+            | Step::PowerCutAtSync { .. }
+            | Step::FailWrite { .. }
+            | Step::FailSync { .. }
+            | Step::FillDisk { .. }
             | Step::Clock(_) => true,
         }
     }
 
-    fn take(&mut self, step: &Step) -> Result<(), Stop> {
+    #[expect(clippy::wildcard_enum_match_arm, reason = "`take_all` handles the others")]
+    fn take(&mut self, step: &Step<M::Choice>) -> Result<(), Stop> {
         let standby = self.processes.len() - 1 - self.primary;
         let span = |millis: &u32| Duration::from_millis((*millis).into());
         match step {
-            // Reads in the same turn must not show what the failure then undoes.
-            Step::Call(request) if self.armed.is_some() => {
-                self.send(self.primary, request.clone(), true);
-                self.read_back()
+            Step::Call(choice) | Step::Queue(choice) | Step::CallStandby(choice) => {
+                let Some(request) = self.model.request(choice) else { return Ok(()) };
+                if let Step::Queue(_) = step {
+                    self.recorder
+                        .push(self.now, format_args!("{} arrives", M::describe(&request, None)));
+                }
+                let to = if let Step::CallStandby(_) = step { standby } else { self.primary };
+                self.send(to, request, true);
+                match step {
+                    Step::Queue(_) => Ok(()),
+                    // Probes in the same turn must not show what the failure then undoes.
+                    Step::Call(_) if self.armed.is_some() => self.probe(),
+                    _ => self.settle(),
+                }
             }
-            Step::Call(request) => self.call(self.primary, request.clone(), true).map(drop),
-            Step::CallStandby(request) => self.call(standby, request.clone(), true).map(drop),
-            Step::Queue(request) => {
-                self.recorder.push(self.now, format_args!("{request} arrives"));
-                self.send(self.primary, request.clone(), true);
-                Ok(())
-            }
-            Step::Wait(millis) => {
-                self.settle()?;
-                self.wait_until(self.now + span(millis))
-            }
+            Step::Repeat(times, choices) => self.repeat(*times, choices),
+            Step::Wait(millis) => self.wait(span(millis)),
             Step::Stall(millis) => {
                 let end = self.now + span(millis);
                 self.recorder
                     .push(self.now, format_args!("the host is busy until {}", moment(end)));
                 self.now = end;
-                self.judge.stalled_until = Duration::MAX;
+                self.delays.stalled_until = Duration::MAX;
                 Ok(())
             }
-            Step::Demote => self.change_roles(self.primary, Request::Demote, standby),
-            Step::Promote => self.change_roles(standby, Request::Promote, standby),
-            Step::Kill { .. }
-            | Step::KillAtSync { .. }
-            | Step::PowerCut { .. }
-            | Step::Clock(_) => unreachable!("`take_all` handles these"),
+            Step::PauseStandby(millis) => {
+                self.settle()?;
+                let at = self.pause(standby);
+                self.wait_until(at)?;
+                self.recorder.push(
+                    at,
+                    format_args!(
+                        "{} reads its clock for a turn, and is paused",
+                        self.name(standby)
+                    ),
+                );
+                self.wait(span(millis))
+            }
+            Step::Demote => self.change_roles(self.primary, self.model.demotion(), standby),
+            Step::Promote => self.change_roles(standby, self.model.promotion(), standby),
+            Step::Backup => self.back_up(),
+            _ => unreachable!(),
         }
     }
 
-    /// Lets a failure wait for the next step. One that waits already comes first.
-    fn arm(&mut self, failure: &Step) -> Result<(), Violation> {
-        if self.armed.is_some() {
-            self.attempt(|_| Ok(()))?;
+    fn repeat(&mut self, times: u16, choices: &[M::Choice]) -> Result<(), Stop> {
+        for round in 0..times {
+            if round == 1 {
+                self.recorder
+                    .push(self.now, format_args!("the clients do that {times} times in all"));
+            }
+            for choice in choices {
+                let Some(request) = self.model.request(choice) else { continue };
+                self.call(self.primary, request, round == 0)?;
+            }
         }
-        if let Step::Kill { after } = *failure {
-            self.directory.kill_after(after.into());
-        } else if let Step::KillAtSync { after } = *failure {
-            self.directory.kill_at_sync(after.into());
-        } else if let Step::PowerCut { after, seed } = *failure {
-            self.directory.cut_power_after(after.into(), seed.into());
-        }
-        self.armed = Some(failure.clone());
         Ok(())
     }
 
-    fn cut_and_read_back(&mut self) -> Result<(), Violation> {
-        self.armed = Some(Step::PowerCut { after: 0, seed: 0 });
-        self.attempt(|_| Ok(()))?;
-        self.attempt(Self::read_back)
-    }
-
-    /// Starts what is down, does the work, and then carries out the failure that has waited for it.
-    fn attempt(
-        &mut self,
-        work: impl FnOnce(&mut Self) -> Result<(), Stop>,
-    ) -> Result<(), Violation> {
-        let is_early = match self.start_all().and_then(|()| work(self)) {
-            Ok(()) => false,
-            Err(Stop::Failed) => true,
-            Err(Stop::Violated(violation)) => return Err(violation),
-        };
-        let failure = self.armed.take();
-        let (what, ending) = match failure {
-            Some(Step::PowerCut { seed, .. }) => {
-                self.directory.cut_power(seed.into());
-                ("the power fails".to_owned(), 0..self.processes.len())
-            }
-            Some(_) => {
-                self.directory.kill();
-                let victim = if is_early { self.active } else { self.primary };
-                (format!("{} is killed", self.name(victim)), victim..victim + 1)
-            }
-            None => return Ok(()),
-        };
-        let moment = self.directory.interrupted().map(|it| format!(", before {it}"));
-        self.recorder.push(self.now, what + &moment.unwrap_or_default());
-        ending.for_each(|process| self.end(process));
-        let has_survivor = self.processes.iter().any(Option::is_some);
-        for loss in self.directory.restart_with(has_survivor).unwrap_or_else(|it| panic!("{it}")) {
-            self.has_lost = true;
-            self.recorder.push(self.now, format_args!("  lost: {loss}"));
+    fn wait(&mut self, span: Duration) -> Result<(), Stop> {
+        self.settle()?;
+        let (least, turns) = LONG_WAIT;
+        let [start, end] = [self.now, self.now + span];
+        if !span.is_zero() {
+            self.recorder.push(start, format_args!("the clients wait for up to {span:?}"));
         }
-        self.now += TICK;
-        if let Some(Step::KillAtSync { .. }) = failure {
-            self.attempt(Self::read_back)?;
-            self.cut_and_read_back()?;
+        let first_end = end.min(start + least);
+        // A lease that ends too early or too late shows that only for a while.
+        while self.now + PROBE_INTERVAL < first_end {
+            self.wait_until(self.now + PROBE_INTERVAL)?;
+            self.probe()?;
+        }
+        self.wait_until(first_end)?;
+        for _ in 0..turns {
+            if !self.next_turn(end)? {
+                return self.wait_until(end);
+            }
         }
         Ok(())
     }
@@ -332,9 +415,15 @@ impl<'h> Run<'h> {
     }
 }
 
-fn is_not_primary(answer: &Answer) -> bool {
-    matches!(
-        answer,
-        Err(RequestError::NotPrimary { .. } | RequestError::Refused(lessor::Error::NotPrimary))
-    )
+fn config<C>(steps: &[Step<C>]) -> Config {
+    let drawn = steps.iter().find_map(|step| {
+        let Step::Configure { checkpoint_interval, min_ttl, extend } = *step else { return None };
+        Some([checkpoint_interval, min_ttl, extend])
+    });
+    let [interval, min_ttl, extend] =
+        drawn.unwrap_or([3_000, 2_000, 1_000]).map(|millis| Duration::from_millis(millis.into()));
+    Config::default()
+        .with_checkpoint_interval(interval)
+        .with_min_ttl(Ttl::from(min_ttl))
+        .with_extend(extend)
 }

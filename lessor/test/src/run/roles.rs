@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-use lessor::Request;
-
-use super::{RESPONSE, Run, Stop, is_not_primary};
+use super::{RESPONSE, Run, Stop};
+use crate::Model;
 use crate::failure::Violation;
 
 /// How long the host may be without a primary, and how often the clients try meanwhile.
-const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(30);
-const RETRY_DELAY: Duration = Duration::from_millis(250);
+const TAKEOVER: (Duration, Duration) = (Duration::from_secs(30), Duration::from_millis(250));
+/// The same after a restore, whose wait takes up to 302 s.
+const RECOVERY: (Duration, Duration) = (Duration::from_secs(400), Duration::from_secs(4));
 
-impl Run<'_> {
+impl<M: Model> Run<'_, M> {
     /// Starts the processes that are down. A standby takes over before its killed primary returns.
     pub(super) fn start_all(&mut self) -> Result<(), Stop> {
         if self.processes.iter().all(Option::is_none) {
@@ -30,40 +30,63 @@ impl Run<'_> {
     pub(super) fn change_roles(
         &mut self,
         at: usize,
-        request: Request,
+        request: Option<M::Request>,
         successor: usize,
     ) -> Result<(), Stop> {
+        let Some(request) = request else { return Ok(()) };
         self.is_served = false;
         self.pending.values_mut().for_each(|call| call.must_be_served = false);
-        self.judge.promoted_at = Duration::MAX;
-        self.judge.handle_exit();
-        self.call(at, request, true)?.ok();
-        self.judge.handle_exit();
+        self.delays.promoted_at = Duration::MAX;
+        self.forget_if_volatile();
+        self.call(at, request, true)?;
+        self.forget_if_volatile();
         self.find_primary(successor)
     }
 
+    /// Call it when a process has ended, or when its state is another's now.
+    pub(super) fn forget_if_volatile(&mut self) {
+        if !self.guarantees.is_durable() {
+            self.model.forget();
+        }
+    }
+
     fn find_primary(&mut self, preferred: usize) -> Result<(), Stop> {
-        self.judge.promoted_at = Duration::MAX;
+        self.delays.promoted_at = Duration::MAX;
         let mut running =
             Vec::from_iter((0..self.processes.len()).filter(|it| self.processes[*it].is_some()));
         running.sort_by_key(|process| *process != preferred);
-        let promotes = self.guarantees.has_standby() && self.guarantees.serves(&Request::Promote);
-        let end = self.now + TAKEOVER_TIMEOUT;
+        let (timeout, delay) = if self.is_restored { RECOVERY } else { TAKEOVER };
+        let end = self.now + timeout;
         while self.now < end {
             for &process in &running {
-                if !is_not_primary(&self.call(process, self.guarantees.probe(), false)?) {
+                if self.serves(process)? {
                     self.primary = process;
                     self.is_served = true;
-                    self.judge.promoted_at = self.now;
+                    self.is_restored = false;
+                    self.delays.promoted_at = self.now;
                     return Ok(());
                 }
+                if self.has_had_disk_error(process) {
+                    return Err(Stop::unserved(process));
+                }
             }
-            if promotes {
-                self.call(running[0], Request::Promote, true)?.ok();
+            if let Some(promotion) =
+                self.model.promotion().filter(|_| self.guarantees.has_standby())
+            {
+                self.call(running[0], promotion, true)?;
             }
-            self.wait_until(self.now + RETRY_DELAY)?;
+            self.wait_until(self.now + delay)?;
         }
-        let expected = format!("a process to serve within {TAKEOVER_TIMEOUT:?}");
+        let expected = format!("a process to serve within {timeout:?}");
         Err(Violation::new(RESPONSE, expected, "`NotPrimary` from each").into())
+    }
+
+    fn serves(&mut self, process: usize) -> Result<bool, Stop> {
+        let Some(ping) = self.model.ping() else {
+            let is_known = !self.guarantees.has_standby() && !self.is_restored;
+            assert!(is_known, "with a standby or a restore, `Model::probes` must return a request");
+            return self.turn(process).map(|()| true);
+        };
+        Ok(!self.call(process, ping, false)?.as_ref().is_some_and(M::is_not_primary))
     }
 }

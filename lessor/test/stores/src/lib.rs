@@ -76,8 +76,8 @@ verdicts! {
     redb_immediate: None, redb(redb::Durability::Immediate);
     redb_none: Some("was acknowledged"), redb(redb::Durability::None);
     fjall_with_synced_keyspaces: None, fjall(fjall::PersistMode::SyncAll, true);
-    fjall_without_synced_keyspaces: Some("`partitions/rows` was created"), fjall(fjall::PersistMode::SyncAll, false);
-    fjall_buffer: Some("`journals/0` was not synced"), fjall(fjall::PersistMode::Buffer, true);
+    fjall_without_synced_keyspaces: Some("`keyspaces/1` was created"), fjall(fjall::PersistMode::SyncAll, false);
+    fjall_buffer: Some("`0.jnl` was not synced"), fjall(fjall::PersistMode::Buffer, true);
     lmdb: None, lmdb(heed::EnvFlags::empty());
     lmdb_through_its_mapping: None, lmdb(heed::EnvFlags::WRITE_MAP);
     lmdb_with_asynchronous_msync: Some("`data.mdb` was not synced"), lmdb(heed::EnvFlags::WRITE_MAP | heed::EnvFlags::MAP_ASYNC);

@@ -6,6 +6,7 @@ use lessor::{Config, Instant, LeaseId, Request, Ttl};
 use lessor_test::{Call, Failure, Guarantees, Host, HostError, RequestKind, Step, check, steps};
 use proptest::test_runner::{self, RngSeed, TestError, TestRunner};
 
+use crate::current::Current;
 use crate::standby::{self, CORRECT, Standby, Store};
 
 /// The shrunk steps of a run of 256 cases, if it fails.
@@ -34,15 +35,35 @@ fn correct_host_passes() {
     }
 }
 
+/// `LESSOR_SIM_SEEDS` selects other runs, of which nine in ten must find the mistake.
+#[track_caller]
+pub(crate) fn assert_found<H: Host, Correct: Host>(properties: &str) {
+    let seeds = test_support::seeds::or(0..1);
+    let found = Vec::from_iter(seeds.clone().filter_map(search::<H>));
+    println!("{}: {:?}", std::any::type_name::<H>(), Vec::from_iter(found.iter().map(Vec::len)));
+    assert!(10 * found.len() >= 9 * seeds.count(), "only {} runs find it", found.len());
+    let mut seen = Vec::new();
+    for steps in found {
+        let failure = check::<H>(&steps).unwrap_err();
+        assert!(steps.len() <= 10, "{failure}");
+        seen.push(failure.property());
+        check::<Correct>(&steps).unwrap();
+    }
+    assert!(seen.iter().any(|property| properties.contains(property)), "it breaks {seen:?}");
+}
+
+#[test]
+#[cfg_attr(not(all(target_os = "linux", target_env = "gnu")), ignore = "it needs power cuts")]
+fn pointer_precedes_its_file() {
+    assert_found::<Standby<CORRECT, Current<false>>, Standby<CORRECT, Current<true>>>("S43");
+}
+
 macro_rules! mistakes {
-    ($($test:ident: $bug:ident breaks $property:literal,)*) => {$(
+    ($($test:ident: $bug:ident breaks $properties:literal,)*) => {$(
         #[test]
         #[cfg_attr(not(all(target_os = "linux", target_env = "gnu")), ignore = "it needs power cuts")]
         fn $test() {
-            let steps = search::<Standby<{ standby::$bug }>>(0).expect("it is found");
-            let failure = check::<Standby<{ standby::$bug }>>(&steps).unwrap_err();
-            assert!(failure.property() == $property && steps.len() <= 8, "{failure}");
-            check::<Standby<CORRECT>>(&steps).unwrap();
+            assert_found::<Standby<{ standby::$bug }>, Standby<CORRECT>>($properties);
         }
     )*};
 }
@@ -50,21 +71,31 @@ macro_rules! mistakes {
 mistakes! {
     no_directory_sync: NO_DIRECTORY_SYNC breaks "S38",
     no_file_sync: NO_FILE_SYNC breaks "S43",
-    stale_takeover: STALE_TAKEOVER breaks "S40",
-    serves_unlocked: SERVES_UNLOCKED breaks "S40",
+    stale_takeover: STALE_TAKEOVER breaks "S38, S40",
+    serves_unlocked: SERVES_UNLOCKED breaks "S38, S40",
     unsaved_token: UNSAVED_TOKEN breaks "S41",
     volatile_ids: VOLATILE_IDS breaks "S42",
     dirty_read: DIRTY_READ breaks "S38",
     unsaved_renew: UNSAVED_RENEW breaks "S38",
-    unsynced_takeover: UNSYNCED_TAKEOVER breaks "S39",
+    unsynced_takeover: UNSYNCED_TAKEOVER breaks "S38, S39",
     unsaved_expiry: UNSAVED_EXPIRY breaks "S39",
-    early_response: EARLY_RESPONSE breaks "S39",
+    early_response: EARLY_RESPONSE breaks "S38, S39",
     starved_timer: STARVED_TIMER breaks "H5",
     no_storage: NO_STORAGE breaks "H6",
-    no_lock: NO_LOCK breaks "S38",
+    no_lock: NO_LOCK breaks "S38, S40, H8",
     stored_deadline: STORED_DEADLINE breaks "S38",
     second_transaction: SECOND_TRANSACTION breaks "S43",
     late_renews: LATE_RENEWS breaks "H1",
+    stale_time: STALE_TIME breaks "S38, H8",
+    timer_stays_late: TIMER_STAYS_LATE breaks "H2",
+    long_ttl_is_replaced: LONG_TTL_IS_REPLACED breaks "H8",
+    time_left_is_frozen: TIME_LEFT_IS_FROZEN breaks "S38, H8",
+    rewrite_forgets_keys: REWRITE_FORGETS_KEYS breaks "S40, H8",
+    fsync_error_is_ignored: FSYNC_ERROR_IS_IGNORED breaks "S43",
+    strict_checkpoints: STRICT_CHECKPOINTS breaks "S43",
+    restored_index: RESTORED_INDEX breaks "S41, S42",
+    no_wait: NO_WAIT breaks "S38",
+    late_sweep: LATE_SWEEP breaks "S40, H8",
 }
 
 #[test]

@@ -11,8 +11,10 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use lessor::{Command, Config, Effect, Error, Instant, Item, LeaseId, LeaseRecord, LeaseStatus};
-use lessor::{Lessor, LogIndex, Request, RequestError, Response, Snapshot, Ticket, Ttl};
-use lessor_test::{Call, Guarantees, Host, HostError, RequestKind};
+use lessor::{
+    HostCommand, Lessor, LogIndex, Request, RequestError, Response, Snapshot, Ticket, Ttl,
+};
+use lessor_test::{Call, Guarantees, Host, HostError, RequestKind, Restore};
 
 pub(crate) const CORRECT: u8 = 0;
 /// It renames the new state, but does not sync the directory.
@@ -49,6 +51,26 @@ pub(crate) const STORED_DEADLINE: u8 = 15;
 pub(crate) const SECOND_TRANSACTION: u8 = 16;
 /// It judges a renew by when it handles it, and not by its arrival.
 pub(crate) const LATE_RENEWS: u8 = 17;
+/// It restarts the leases with a time that it has read before it had the lock.
+pub(crate) const STALE_TIME: u8 = 18;
+/// A timer that is armed is never moved forward.
+pub(crate) const TIMER_STAYS_LATE: u8 = 19;
+/// A TTL of over a day silently becomes half an hour.
+pub(crate) const LONG_TTL_IS_REPLACED: u8 = 20;
+/// A lookup tells the whole TTL as the time left.
+pub(crate) const TIME_LEFT_IS_FROZEN: u8 = 21;
+/// Once it has written 64 KiB, it saves no more items.
+pub(crate) const REWRITE_FORGETS_KEYS: u8 = 22;
+/// It goes on after a failed fsync.
+pub(crate) const FSYNC_ERROR_IS_IGNORED: u8 = 23;
+/// It takes a checkpoint above the TTL for damage, and so cannot start after a restore.
+pub(crate) const STRICT_CHECKPOINTS: u8 = 24;
+/// A restore keeps the backup's index.
+pub(crate) const RESTORED_INDEX: u8 = 25;
+/// A restore announces nothing.
+pub(crate) const NO_WAIT: u8 = 26;
+/// A job frees an ended lease's items once more, whoever holds them by then.
+pub(crate) const LATE_SWEEP: u8 = 27;
 
 /// How long a change waits for others to share its save.
 const GROUP_COMMIT: Duration = Duration::from_millis(5);
@@ -95,7 +117,8 @@ impl Store for Replaced {
         let mut file = File::create(self.directory.join("new"))?;
         file.write_all(state.as_bytes())?;
         if self.bug != NO_FILE_SYNC {
-            file.sync_all()?;
+            file.sync_all()
+                .or_else(|it| if self.bug == FSYNC_ERROR_IS_IGNORED { Ok(()) } else { Err(it) })?;
         }
         fs::rename(self.directory.join("new"), self.directory.join("state"))?;
         if self.bug != NO_DIRECTORY_SYNC {
@@ -120,7 +143,13 @@ pub(crate) struct Standby<const BUG: u8, S = Replaced> {
     stale: Option<String>,
     /// The items that have ended since the last save.
     deleted: Vec<(Item, LeaseId)>,
+    sweeps: Vec<(Instant, Item)>,
+    /// Whether it has got the lock in this turn, and so restarts the leases in the next.
+    is_taking_over: bool,
+    /// When the core's timer fires.
+    timer: Option<Instant>,
     save_at: Option<Instant>,
+    written: usize,
     /// The responses that wait for the next save, and the renews that wait for the core.
     held: Vec<(Responder, Result<Response, Error>)>,
     renews: BTreeMap<Ticket, Responder>,
@@ -145,7 +174,11 @@ impl<const BUG: u8, S: Store> Host for Standby<BUG, S> {
             generated: 0,
             stale,
             deleted: Vec::new(),
+            sweeps: Vec::new(),
+            is_taking_over: false,
+            timer: None,
             save_at: None,
+            written: 0,
             held: Vec::new(),
             renews: BTreeMap::new(),
             tickets: 0,
@@ -155,6 +188,13 @@ impl<const BUG: u8, S: Store> Host for Standby<BUG, S> {
     }
 
     fn turn(&mut self, now: Instant, calls: Vec<Call>) -> Result<(), HostError> {
+        if std::mem::take(&mut self.is_taking_over) {
+            self.lessor.promote(now, self.config.extend);
+        }
+        for (_, item) in Vec::from_iter(self.sweeps.extract_if(.., |(at, _)| *at <= now)) {
+            let command = HostCommand { items: vec![item], ..HostCommand::default() };
+            let _ = self.apply(now, Command::Host(command.into()));
+        }
         let handles_timer = BUG != STARVED_TIMER || calls.is_empty() && self.held.is_empty();
         for Call { request, arrived, reply, .. } in calls {
             let (responder, response) = mpsc::channel();
@@ -164,10 +204,17 @@ impl<const BUG: u8, S: Store> Host for Standby<BUG, S> {
         if self.store.is_none() && self.lock_at <= now {
             self.try_takeover(now)?;
         }
-        if handles_timer {
+        let wait = self.lessor.recovery_wait();
+        if handles_timer
+            && (BUG != TIMER_STAYS_LATE || self.timer.take_if(|at| *at <= now).is_some())
+        {
             self.lessor.handle_timeout(now);
         }
+        if self.lessor.recovery_wait() != wait {
+            self.save_soon(now);
+        }
         self.drain(now);
+        self.timer = self.timer.filter(|_| BUG == TIMER_STAYS_LATE).or(self.lessor.poll_timeout());
         if self.save_at.is_none_or(|at| at <= now) {
             self.save()?;
         }
@@ -176,7 +223,25 @@ impl<const BUG: u8, S: Store> Host for Standby<BUG, S> {
 
     fn deadline(&self) -> Option<Instant> {
         let lock_at = self.store.is_none().then_some(self.lock_at);
-        [lock_at, self.save_at, self.lessor.poll_timeout()].into_iter().flatten().min()
+        let at_once = self.is_taking_over.then_some(Instant::ZERO);
+        let sweep = self.sweeps.first().map(|(at, _)| *at);
+        [lock_at, at_once, sweep, self.save_at, self.timer].into_iter().flatten().min()
+    }
+
+    fn restore() -> Option<Restore> {
+        Some(|directory, _, unix_micros| {
+            let mut store = S::open(directory, BUG)?;
+            let state = store.load()?.unwrap_or_else(|| encode(LogIndex(0), &Snapshot::default()));
+            let state = state.split("deadlines\n").next().unwrap_or_default();
+            let (index, mut snapshot) = decode(state).ok_or("the state is malformed")?;
+            if BUG != NO_WAIT {
+                snapshot.announce_recovery();
+            }
+            store.save(&encode(
+                if BUG == RESTORED_INDEX { index } else { LogIndex(unix_micros) },
+                &snapshot,
+            ))
+        })
     }
 }
 
@@ -193,7 +258,14 @@ impl<const BUG: u8, S: Store> Standby<BUG, S> {
         let (index, snapshot) = decode(state).ok_or("the state is malformed")?;
         self.index = index;
         self.lessor.recover(now, &snapshot)?;
-        self.lessor.promote(now, self.config.extend);
+        if BUG == STRICT_CHECKPOINTS && snapshot.leases.iter().any(|it| it.remaining > Some(it.ttl))
+        {
+            return Err("a checkpoint is above its TTL".into());
+        }
+        if BUG == STALE_TIME {
+            self.lessor.promote(now, self.config.extend);
+        }
+        self.is_taking_over = BUG != STALE_TIME;
         self.store = Some(store);
         for (lease, deadline) in snapshot.leases.iter().zip(deadlines.lines()) {
             if deadline.parse::<u64>()? <= now.as_nanos() {
@@ -217,7 +289,7 @@ impl<const BUG: u8, S: Store> Standby<BUG, S> {
                 self.try_takeover(now)?;
                 self.store.as_ref().map(|_| Response::Done).ok_or(Error::NotPrimary)
             }
-            _ if self.store.is_none() => Err(Error::NotPrimary),
+            _ if !self.lessor.is_primary() => Err(Error::NotPrimary),
             Request::Demote => {
                 self.step_down(now)?;
                 Ok(Response::Done)
@@ -260,18 +332,23 @@ impl<const BUG: u8, S: Store> Standby<BUG, S> {
                     if BUG == VOLATILE_IDS { self.generated } else { self.index.0.cast_signed() };
                 let id = id.or(LeaseId::new((1 << 50) + number)).expect("it is not 0");
                 let ttl = ttl.max(self.config.min_ttl);
-                return Ok(Response::Granted {
+                let is_replaced = BUG == LONG_TTL_IS_REPLACED && ttl > Ttl::from_secs(86_400);
+                let grant = Command::Grant {
                     id,
-                    ttl,
-                    index: self.apply(now, Command::Grant { id, ttl })?,
-                });
+                    ttl: if is_replaced { Ttl::from_secs(1_800) } else { ttl },
+                };
+                return Ok(Response::Granted { id, ttl, index: self.apply(now, grant)? });
             }
             Request::Lookup { id } => {
                 let found = self.lessor.lookup(id).zip(self.lessor.remaining(now, id));
                 let items = self.lessor.items(id).cloned().collect();
                 return Ok(Response::Lookup(found.map(|(lease, remaining)| LeaseStatus {
                     record: lease.record,
-                    remaining,
+                    remaining: if BUG == TIME_LEFT_IS_FROZEN {
+                        lease.record.ttl.into()
+                    } else {
+                        remaining
+                    },
                     items,
                 })));
             }
@@ -314,6 +391,9 @@ impl<const BUG: u8, S: Store> Standby<BUG, S> {
             match effect {
                 Effect::Write(_) | Effect::Host(_) => {}
                 Effect::RangeDelete(gone) => {
+                    let swept = gone.items.iter().filter(|_| BUG == LATE_SWEEP);
+                    self.sweeps
+                        .extend(swept.map(|item| (now + Duration::from_millis(100), item.clone())));
                     self.deleted.extend(gone.items.into_iter().map(|item| (item, gone.lease)));
                 }
                 Effect::Expired(batch) => {
@@ -353,7 +433,8 @@ impl<const BUG: u8, S: Store> Standby<BUG, S> {
         if let (Some(_), Some(store)) = (self.save_at.take(), &mut self.store)
             && BUG != NO_STORAGE
         {
-            let snapshot = self.lessor.snapshot();
+            let mut snapshot = self.lessor.snapshot();
+            snapshot.items.retain(|_| BUG != REWRITE_FORGETS_KEYS || self.written < 64 << 10);
             let deleted = std::mem::take(&mut self.deleted);
             if BUG == SECOND_TRANSACTION && !deleted.is_empty() {
                 let items = [snapshot.items.clone(), deleted].concat();
@@ -366,6 +447,7 @@ impl<const BUG: u8, S: Store> Standby<BUG, S> {
                 state += "deadlines\n";
                 state.extend(leases.map(|expiry| format!("{}\n", expiry.as_nanos())));
             }
+            self.written += state.len();
             store.save(&state)?;
         }
         self.respond();
@@ -403,7 +485,7 @@ impl<const BUG: u8> Host for Alone<BUG> {
 }
 
 /// A line for the index, one for each lease, and one for each byte string.
-fn encode(index: LogIndex, snapshot: &Snapshot) -> String {
+pub(crate) fn encode(index: LogIndex, snapshot: &Snapshot) -> String {
     let lease = |it: &LeaseRecord| {
         format!(
             "lease {} {} {}\n",
@@ -423,7 +505,7 @@ fn encode(index: LogIndex, snapshot: &Snapshot) -> String {
     format!("{}\n{}", index.0, String::from_iter(lines))
 }
 
-fn decode(state: &str) -> Option<(LogIndex, Snapshot)> {
+pub(crate) fn decode(state: &str) -> Option<(LogIndex, Snapshot)> {
     let mut lines = state.lines();
     let index = LogIndex(lines.next()?.parse().ok()?);
     let mut snapshot = Snapshot::default();

@@ -30,6 +30,8 @@ enum Bug {
     AcceptsAnyOrder,
     AcceptsGaps,
     AcceptsRepeats,
+    RefusesRepeatedIndex,
+    ChecksRemaining,
     IndexesItems,
     TruncatesItems,
     BindsEachItem,
@@ -71,6 +73,9 @@ impl Store {
         if self.has(Bug::AcceptsRepeats) && transaction.applied == stored {
             return Ok(());
         }
+        if self.has(Bug::RefusesRepeatedIndex) && transaction.applied == stored {
+            return Err(BackendError::OutOfOrder { after: transaction.after, stored });
+        }
         transaction.changes.iter_mut().try_for_each(|change| self.limit(change))?;
         let after = std::mem::replace(&mut transaction.after, stored);
         let is_accepted = after == stored
@@ -109,6 +114,11 @@ impl Store {
             }
             (Change::Write(Write::PutItem(item, _)), Some(Bug::TruncatesItems)) => {
                 *item = item.key()[..item.key().len().min(16 << 10)].into();
+            }
+            (Change::Write(Write::PutLease(row)), Some(Bug::ChecksRemaining))
+                if row.remaining > Some(row.ttl) =>
+            {
+                return Err(BackendError::other("CHECK (remaining <= ttl)"));
             }
             (Change::RangeDelete(delete), Some(Bug::BindsEachItem))
                 if delete.items.len() > 65_535 =>
@@ -373,6 +383,8 @@ fn canary_each_rule_of_a_store() {
         (Bug::AcceptsAnyOrder, "out-of-order", ""),
         (Bug::AcceptsGaps, "out-of-order", ""),
         (Bug::AcceptsRepeats, "out-of-order", "a second time"),
+        (Bug::RefusesRepeatedIndex, "apply", ""),
+        (Bug::ChecksRemaining, "apply", "CHECK"),
         (Bug::IndexesItems, "size", "17464 random bytes"),
         (Bug::TruncatesItems, "size", "17464 random bytes"),
         (Bug::BindsEachItem, "size", "too many parameters"),

@@ -1,4 +1,5 @@
-//! Runs the program of `docs/use/bare-core.md`: its property test, and both of its loops.
+//! The code of guides that is no doctest: the program of `bare-core.md`, with its property test and
+//! both of its loops, and the excerpts in `property-tests.md`.
 #![expect(clippy::disallowed_methods, reason = "the loops run on threads and on the real clock")]
 
 use lessor::Ttl;
@@ -56,4 +57,17 @@ fn tokio_loop() {
         runtime.spawn(run_on_tokio(service, inbox, clock()));
         Box::new(move |call| sender.send(call).ok().unwrap())
     });
+}
+
+#[test]
+fn guide_has_the_model_of_the_job_queue() {
+    let source = include_str!("../../../examples/job-queue/tests/model.rs");
+    let blocks = Vec::from_iter(
+        include_str!("../../use/property-tests.md").split("```rust,ignore\n").skip(1),
+    );
+    assert!(!blocks.is_empty());
+    for block in blocks {
+        let (code, _) = block.split_once("```").unwrap();
+        assert!(source.contains(code), "{code}");
+    }
 }

@@ -3,25 +3,28 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use lessor::{Config, Error, LeaseId, Request, RequestError, Response};
-use lessor_spec::words::millis;
+use lessor::{Config, Error, LeaseId, Request, RequestError, Response, Ttl};
 
+use super::restores::Restores;
+use super::values::{PLAIN_TTL, misfit, untruth};
 use crate::failure::{Property, Violation};
 use crate::history::{Call, Evidence, History, Interval, RULES, moment};
+use crate::model::GRACE;
+use crate::{Exchange, Leases};
 
 const LASTING_LEASE: Property = (RULES[0].id, RULES[0].title);
 const TIMELY_RENEW: Property = ("H1", "timely renew");
 const TIMELY_END: Property = ("H2", "timely end");
 const KNOWN_CAUSE: Property = ("H3", "known cause");
+const TRUE_VALUES: Property = ("H8", "true values");
 
-/// How late a lease may end, as with a host that looks at its timer once a second.
-pub(crate) const GRACE: Duration = Duration::from_millis(1_100);
 const EVER: Interval = Interval { sent: Duration::ZERO, answered: Duration::ZERO };
 
-pub(crate) struct Judge {
-    config: Config,
-    pub(crate) history: History,
-    is_durable: bool,
+#[derive(Default)]
+pub(super) struct Judge {
+    pub(super) config: Config,
+    history: History,
+    restores: Restores,
     /// The grants that were not refused, and whose leases no response has shown to have ended, by call.
     grants: BTreeMap<u64, Grant>,
     /// When each lease was last shown, unless it has been shown to have ended since.
@@ -30,66 +33,57 @@ pub(crate) struct Judge {
     ended: Vec<(LeaseId, Interval)>,
     /// When each lease was last renewed.
     renewed_at: BTreeMap<LeaseId, Duration>,
-    /// When a process last became the primary, which extends every lease.
-    pub(crate) promoted_at: Duration,
-    /// When the host was last denied a turn.
-    pub(crate) stalled_until: Duration,
+    /// The grants whose leases have ended, which a restore may bring back.
+    past_grants: BTreeMap<u64, Grant>,
 }
 
 struct Grant {
     /// `None` until a response names a generated ID.
     id: Option<LeaseId>,
-    ttl: Duration,
+    ttl: Ttl,
     /// When it can have taken effect.
     during: Interval,
 }
 
 impl Judge {
-    pub(crate) fn new(config: Config, is_durable: bool) -> Self {
-        let mut history = History::default();
-        if !is_durable {
-            history.set_volatile();
-        }
-        Self {
-            config,
-            history,
-            is_durable,
-            grants: BTreeMap::new(),
-            shown: BTreeMap::new(),
-            ended: Vec::new(),
-            renewed_at: BTreeMap::new(),
-            promoted_at: Duration::ZERO,
-            stalled_until: Duration::ZERO,
-        }
-    }
-
-    pub(crate) fn handle_request(&mut self, now: Duration, number: u64, request: &Request) {
+    pub(super) fn handle_request(&mut self, now: Duration, number: u64, request: &Request) {
         self.history.handle_request(now, number, request);
         if let Request::Grant { ttl, .. } | Request::GrantOnce { ttl, .. } = *request {
-            let ttl = ttl.max(self.config.min_ttl).into();
+            let ttl = ttl.max(self.config.min_ttl);
             let during = Interval { sent: now, answered: Duration::MAX };
             self.grants.insert(number, Grant { id: request.lease(), ttl, during });
         }
     }
 
-    /// Notes that a call has no definite response, and can no longer take effect.
-    pub(crate) fn handle_abandoned(&mut self, now: Duration, number: u64) {
-        self.history.handle_abandoned(now, number);
-        self.grants.entry(number).and_modify(|grant| grant.during.answered = now);
+    pub(super) fn forget(&mut self) {
+        self.history.void_responses();
+        self.shown.clear();
     }
 
-    /// Notes that a process has ended, or that its state is another's now.
-    pub(crate) fn handle_exit(&mut self) {
-        self.history.handle_exit();
-        if !self.is_durable {
-            self.shown.clear();
-        }
+    /// Any lease may be back, and retired.
+    pub(super) fn handle_restore(&mut self) {
+        self.restores.handle_restore();
+        self.grants.append(&mut self.past_grants);
+        self.ended.clear();
+        self.history.handle_restore();
     }
 
-    pub(crate) fn handle_response(&mut self, number: u64, call: Call<'_>) -> Result<(), Violation> {
-        self.record(number, call);
-        if self.history.handle_response(number, call).is_none() {
+    pub(super) fn check(&mut self, exchange: &Exchange<Leases>) -> Result<(), Violation> {
+        let Exchange { request, answer, sent, ended, number, .. } = exchange;
+        let Some(answer) = answer else {
+            self.history.handle_abandoned(*ended, *number);
+            self.grants.entry(*number).and_modify(|grant| grant.during.answered = *ended);
+            self.record_renew(request, *ended);
             return Ok(());
+        };
+        let call = Call { request, answer, during: Interval { sent: *sent, answered: *ended } };
+        self.record(*number, call);
+        self.restores.check(call)?;
+        if self.history.handle_response(*number, call).is_none() {
+            return Ok(());
+        }
+        if let Some(expected) = misfit(call) {
+            return Err(Violation::new(TRUE_VALUES, expected, call));
         }
         for rule in &RULES {
             if let Some(Err(broken)) = (rule.check)(&self.history, call, &[self.config.min_ttl]) {
@@ -99,7 +93,7 @@ impl Judge {
         self.check_timely_renew(call)?;
         for evidence in call.evidence() {
             match evidence {
-                Evidence::Exists(id) => self.check_exists(id, call)?,
+                Evidence::Exists(id) => self.check_exists(id, call, exchange)?,
                 Evidence::Missing(id) => self.check_missing(id, call)?,
                 Evidence::Holder(item, Some(id))
                     if !self.history.may_be_attached_after(item, id, EVER) =>
@@ -116,19 +110,28 @@ impl Judge {
 
     /// Forgets the leases that have ended. Call it while no call is open, because the order of overlapping responses is
     /// not that of their effects.
-    pub(crate) fn settle(&mut self) {
+    pub(super) fn settle(&mut self) {
         for (id, missing) in std::mem::take(&mut self.ended) {
-            self.grants.retain(|_, grant| grant.id != Some(id) || !grant.during.precedes(missing));
+            let is_past =
+                |_: &u64, grant: &mut Grant| grant.id == Some(id) && grant.during.precedes(missing);
+            self.past_grants.extend(self.grants.extract_if(.., is_past));
             if self.shown.get(&id).is_some_and(|shown| !missing.precedes(*shown)) {
                 self.shown.remove(&id);
             }
         }
     }
 
-    /// The time by which every lease has ended, unless a request or a promotion extends it.
-    pub(crate) fn last_end(&self, now: Duration) -> Duration {
-        let longest = self.grants.values().map(|grant| grant.ttl).max().unwrap_or_default();
-        now.saturating_add(longest).saturating_add(self.config.extend + GRACE)
+    /// The time within which every lease ends, except those with a TTL that no run awaits.
+    pub(super) fn longest_life(&self) -> Duration {
+        let longest =
+            self.grants.values().map(|grant| grant.ttl).filter(|ttl| *ttl <= PLAIN_TTL).max();
+        longest.map_or(Duration::ZERO, Ttl::as_duration) + self.config.extend + GRACE
+    }
+
+    fn record_renew(&mut self, request: &Request, now: Duration) {
+        if let Request::Renew { id } = *request {
+            self.renewed_at.insert(id, now);
+        }
     }
 
     fn record(&mut self, number: u64, call: Call<'_>) {
@@ -138,9 +141,7 @@ impl Judge {
                 grant.id = Some(*id);
                 grant.during = call.during;
             }
-            (Ok(Response::Renewed { .. }), _) => {
-                self.renewed_at.extend(call.request.lease().zip(Some(now)));
-            }
+            (Ok(Response::Renewed { .. }), _) => self.record_renew(call.request, now),
             (Err(_), Some(_)) => drop(self.grants.remove(&number)),
             _ => {}
         }
@@ -163,9 +164,15 @@ impl Judge {
     }
 
     /// A lease exists only if it was granted, and ends once nothing has extended it for its TTL.
-    fn check_exists(&mut self, id: LeaseId, call: Call<'_>) -> Result<(), Violation> {
+    fn check_exists(
+        &mut self,
+        id: LeaseId,
+        call: Call<'_>,
+        exchange: &Exchange<Leases>,
+    ) -> Result<(), Violation> {
         self.shown.insert(id, call.during);
-        let Some(ttl) = self.grants_of(id).map(|grant| grant.ttl).max() else {
+        let ttls = Vec::from_iter(self.grants_of(id).map(|grant| grant.ttl));
+        let Some(&ttl) = ttls.iter().max() else {
             let expected = format!("no lease {id}, which no request has granted");
             return Err(Violation::new(KNOWN_CAUSE, expected, call));
         };
@@ -173,19 +180,21 @@ impl Judge {
         let granted =
             self.grants_of(id).map(|grant| grant.during.answered).max().unwrap_or_default();
         let renewed = self.renewed_at.get(&id).copied().unwrap_or_default();
-        let since = granted.max(renewed).max(self.promoted_at.saturating_add(self.config.extend));
-        let end = since.saturating_add(ttl).max(self.stalled_until);
-        if call.during.sent < end.saturating_add(GRACE) {
-            return Ok(());
+        let since = granted.max(renewed);
+        let end = exchange.latest_end(since, ttl);
+        if exchange.outlasts(since, ttl) {
+            let expected =
+                format!("lease {id}, whose TTL is {ttl}, to have ended at {}", moment(end));
+            return Err(Violation::new(TIMELY_END, expected, call));
         }
-        let ttl = millis(ttl.as_millis());
-        let expected = format!("lease {id}, whose TTL is {ttl}, to have ended at {}", moment(end));
-        Err(Violation::new(TIMELY_END, expected, call))
+        untruth(&self.history, call, id, &ttls, end)
+            .map_or(Ok(()), |expected| Err(Violation::new(TRUE_VALUES, expected, call)))
     }
 
     /// A lease that a response has shown lasts its TTL, even if its grant had no response.
     fn check_missing(&mut self, id: LeaseId, call: Call<'_>) -> Result<(), Violation> {
-        let ends = self.grants_of(id).map(|grant| grant.during.sent.saturating_add(grant.ttl));
+        let ends =
+            self.grants_of(id).map(|grant| grant.during.sent.saturating_add(grant.ttl.into()));
         let earliest = ends.min().unwrap_or_default();
         if let Some(&shown) = self.shown.get(&id)
             && shown.precedes(call.during)
