@@ -1,6 +1,11 @@
 //! The code of guides that is no doctest: the program of `bare-core.md`, with its property test and
 //! both of its loops, and the excerpts in `property-tests.md`.
 #![expect(clippy::disallowed_methods, reason = "the loops run on threads and on the real clock")]
+#![expect(
+    clippy::needless_pass_by_value,
+    clippy::wildcard_enum_match_arm,
+    reason = "the guide keeps to the default lints"
+)]
 
 use lessor::Ttl;
 

@@ -95,6 +95,8 @@ impl Startup {
             group: log.group(),
             platform: platform.clone(),
         };
+        // From here on, only the log keeps the database open.
+        drop(database);
         let server = Server { group: log.group(), config, platform, forwarder, service, store };
         Ok((log, server))
     }

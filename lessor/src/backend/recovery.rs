@@ -38,7 +38,6 @@ use crate::{Change, Config, Effect, Instant, Lessor, LogIndex, ReplicaError, Tra
 /// - [`BackendError::Unused`]: the store is new, as at a misspelt path.
 /// - [`BackendError::AheadOfClock`]: the store's index is over a minute ahead of the clock.
 /// - Those of [`Backend::load`] and [`Backend::commit`].
-#[expect(clippy::disallowed_methods, reason = "`announce_recovery_at` takes any other clock")]
 pub fn announce_recovery(store: &mut (impl Backend + ?Sized)) -> Result<(), BackendError> {
     let stored = store.load()?;
     if stored.applied == LogIndex(0) {

@@ -86,6 +86,7 @@ impl Checker for Punctuality {
     const PROPERTY: PropertyDef = PropertyDef::safety("B1", "punctuality");
 
     fn on_event(&mut self, event: &Event<'_>) -> Check {
+        #[expect(clippy::wildcard_enum_match_arm, reason = "other events disturb nothing")]
         let disturbance = match &event.kind {
             Kind::Asked { request: Request::Revoke { id }, .. } => {
                 self.revoked.insert(*id);

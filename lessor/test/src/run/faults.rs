@@ -19,7 +19,10 @@ pub(super) enum Armed {
 
 /// The disk error that waits, and the one that has come since the last look.
 #[derive(Clone, Default)]
-pub(super) struct DiskErrors(Arc<Mutex<(Option<(u8, Injected)>, Option<Injected>)>>);
+pub(super) struct DiskErrors(Arc<Mutex<(Option<Waiting>, Option<Injected>)>>);
+
+/// An error, after this many operations of its kind.
+type Waiting = (u8, Injected);
 
 impl DiskErrors {
     pub(super) fn new(directory: &Directory) -> Self {
@@ -53,7 +56,7 @@ impl DiskErrors {
         })
     }
 
-    fn set(&self, error: Option<(u8, Injected)>) {
+    fn set(&self, error: Option<Waiting>) {
         lock(&self.0).0 = error;
     }
 }

@@ -40,7 +40,7 @@ pub fn steps() -> impl Strategy<Value = Vec<Step>> {
 /// The steps of one test of your own [`Model`](crate::Model), about 30.
 pub fn steps_of<C: Draw>() -> impl Strategy<Value = Vec<Step<C>>> {
     let choice = C::strategy().boxed();
-    with_scenes(choice.clone(), trouble(choice.clone(), vec(choice, 1..=3)).boxed())
+    with_scenes(choice.clone(), trouble(&choice, vec(choice.clone(), 1..=3)))
 }
 
 /// A scene is a few steps that single ones rarely line up to.
@@ -112,9 +112,9 @@ fn configure<C: Clone + Debug + 'static>() -> impl Strategy<Value = Step<C>> {
 
 /// A call that is interrupted, late, or the last before a wait or a takeover; or many calls and a failure.
 fn trouble<C: Clone + Debug + 'static>(
-    choice: BoxedStrategy<C>,
+    choice: &BoxedStrategy<C>,
     repeated: impl Strategy<Value = Vec<C>> + 'static,
-) -> impl Strategy<Value = Vec<Step<C>>> {
+) -> BoxedStrategy<Vec<Step<C>>> {
     let call = || choice.clone().prop_map(Step::Call);
     let pause = millis().prop_map(Step::PauseStandby);
     let repeat = (2..200_u16, repeated).prop_map(|(times, choices)| Step::Repeat(times, choices));
@@ -126,6 +126,7 @@ fn trouble<C: Clone + Debug + 'static>(
         3 => (pause, call()).prop_map(|(pause, call)| vec![pause, call, Step::Kill { after: 0 }]),
         1 => (repeat, failure()).prop_map(<[_; 2]>::from).prop_map(Vec::from),
     ]
+    .boxed()
 }
 
 /// A lease with an item, and trouble for its next request.
@@ -145,7 +146,7 @@ fn scene() -> impl Strategy<Value = Vec<Step>> {
     let parts = (
         option::weighted(0.95, grant),
         option::weighted(0.8, claim),
-        trouble(request.boxed(), Just(repeated)),
+        trouble(&request.boxed(), Just(repeated)),
     );
     (parts, lease_id()).prop_map(|((grant, claim, trouble), id)| {
         let mut steps = Vec::from_iter(grant.into_iter().chain(claim).chain(trouble));

@@ -221,7 +221,6 @@ async fn force_after_a_fast_clock() {
         let flags = format!("--listen-native-url http://{} --force-new-cluster", native[0]);
         let mut first = only_member().await;
         first.signal("TERM").await;
-        #[expect(clippy::disallowed_methods, reason = "the server reads the same clock")]
         let clock = (SystemTime::UNIX_EPOCH.elapsed().unwrap() + ahead).as_micros();
         let mut old = copied(&first, member(1, &peers, &format!("{flags} --min-index={clock}")));
         old.spawn().ready().await;

@@ -236,6 +236,7 @@ async fn rolling_upgrade_keeps_clients_from_the_store() {
     with_each_kind(async |cluster| {
         let mut servers = Vec::from_iter((1..=3).map(|id| cluster.member(id, &[1, 2, 3], "")));
         let new = servers[0].program.clone();
+        #[expect(clippy::disallowed_methods, reason = "it names the program of the last release")]
         let old = env::var("LESSOR_SERVER_RELEASED").unwrap_or_else(|_| new.clone());
         servers.iter_mut().for_each(|server| server.program.clone_from(&old));
         start_all(&mut servers).await;
