@@ -47,7 +47,6 @@ fn each_mistake_is_found() {
         (testbed::<Alone<{ standby::SECOND_TRANSACTION }>>(), false),
         (testbed::<Alone<{ standby::TIME_LEFT_IS_FROZEN }>>(), false),
         (testbed::<Standby<{ standby::NO_LOCK }>>(), false),
-        (testbed::<Standby<{ standby::STALE_TIME }>>(), false),
     ]
     .into_iter()
     .enumerate()
@@ -57,6 +56,24 @@ fn each_mistake_is_found() {
         let found = failure.map(|report| (report.seed, report.violations[0].to_string()));
         assert_eq!(found.is_none(), is_correct, "host {position}: {found:?}");
     }
+}
+
+#[test]
+fn standby_is_paused_after_it_has_read_its_clock() {
+    let is_clean = |testbed: Testbed| {
+        (6..11).all(|at| {
+            let file = format!(
+                "schema = 11\nduration = '20s'\nstep = [
+                {{ at = '{at}s', grant = {{ lease = 7, ttl = '5s', member = 'primary', answer = 'ok' }} }},
+                {{ at = '{at}.5s', kill = {{ member = 'primary', for = '1s' }} }},
+                {{ at = '{}.5s', lookup = {{ lease = 7 }} }}]",
+                at + 4
+            );
+            testbed.replay(&Script::from_toml("x", &file).unwrap()).verdict() == Verdict::Clean
+        })
+    };
+    assert!(is_clean(testbed::<Standby<CORRECT>>()));
+    assert!(!is_clean(testbed::<Standby<{ standby::STALE_TIME }>>()));
 }
 
 #[test]

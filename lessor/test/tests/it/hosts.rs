@@ -72,11 +72,11 @@ mistakes! {
     no_directory_sync: NO_DIRECTORY_SYNC breaks "S38",
     no_file_sync: NO_FILE_SYNC breaks "S43",
     stale_takeover: STALE_TAKEOVER breaks "S38, S40",
-    serves_unlocked: SERVES_UNLOCKED breaks "S38, S40",
+    serves_unlocked: SERVES_UNLOCKED breaks "S38, S40, H3",
     unsaved_token: UNSAVED_TOKEN breaks "S41",
     volatile_ids: VOLATILE_IDS breaks "S42",
     dirty_read: DIRTY_READ breaks "S38",
-    unsaved_renew: UNSAVED_RENEW breaks "S38",
+    unsaved_renew: UNSAVED_RENEW breaks "S38, H8",
     unsynced_takeover: UNSYNCED_TAKEOVER breaks "S38, S39",
     unsaved_expiry: UNSAVED_EXPIRY breaks "S39",
     early_response: EARLY_RESPONSE breaks "S38, S39",
@@ -216,8 +216,8 @@ fn timer_must_not_stay_due() {
 }
 
 #[test]
-fn lease_must_end_on_time() {
-    assert_breaks::<HAS_SLOW_CLOCK>(&[grant(1, 5), Step::Wait(9_000)], "H2", "to have ended");
+fn slow_clock_shows_in_the_time_left() {
+    assert_breaks::<HAS_SLOW_CLOCK>(&[grant(1, 5), Step::Wait(9_000)], "H8", "to have at most");
 }
 
 #[test]

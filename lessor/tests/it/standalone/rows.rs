@@ -51,6 +51,10 @@ fn errors_name_the_damage() {
     assert_eq!(error("job/1", Some(b"x")), OpenError::Foreign("job/1".into()));
     assert_eq!(error("lessor/item/service/web", None), OpenError::Mismatch);
     assert_eq!(error("lessor/format", Some(&[2])), OpenError::Newer(2));
+    // To the core, this row would announce a recovery, which the digest does not cover.
+    let announcement = [1_000, 1_u64 << 49].map(u64::to_be_bytes).concat();
+    let key = "lessor/lease/12345678";
+    assert_eq!(error(key, Some(&announcement)), OpenError::Corrupt(key.into()));
     for key in ["lessor/header", "lessor/format"] {
         assert_eq!(error(key, None), OpenError::Missing(key.into()));
         assert_eq!(error(key, Some(&[])), OpenError::Corrupt(key.into()));
