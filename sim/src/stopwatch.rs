@@ -55,7 +55,7 @@ impl Stopwatch {
 }
 
 /// Receives a message, or times out once this process has run or slept for `limit`.
-pub(crate) fn recv_within<T>(messages: &Receiver<T>, limit: Duration) -> Option<T> {
+fn recv_within<T>(messages: &Receiver<T>, limit: Duration) -> Option<T> {
     let mut stopwatch = Stopwatch::default();
     let mut elapsed = Duration::ZERO;
     while elapsed < limit {

@@ -36,7 +36,7 @@ impl MutexGuard {
         session.lease.check()?;
         ended.0.check()?;
         let token = token.map_err(|_| CallError::Unattended)?;
-        contender.acquire(token);
+        contender.acquire(queue.is_election, token);
         Ok(Self { token, ended, released, session: session.clone(), _contender: contender })
     }
 
@@ -109,9 +109,9 @@ impl Contender {
         Self { executor: executor.clone(), name: name.clone(), token: None }
     }
 
-    fn acquire(&mut self, token: LogIndex) {
+    fn acquire(&mut self, is_election: bool, token: LogIndex) {
         self.token = Some(token);
-        self.executor.report(Milestone::Acquired(&self.name, token));
+        self.executor.report(Milestone::Acquired { name: &self.name, is_election, token });
     }
 }
 

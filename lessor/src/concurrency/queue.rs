@@ -14,6 +14,7 @@ use crate::{Item, LogIndex};
 #[derive(Clone, Debug)]
 pub(super) struct Queue {
     pub(super) name: Item,
+    pub(super) is_election: bool,
     prefix: Item,
 }
 
@@ -27,6 +28,7 @@ impl Queue {
             // The length keeps `a` and `a/ticket` apart.
             length => Ok(Self {
                 name: name.into(),
+                is_election: kind == "election",
                 prefix: [QUEUES, format!("{kind}/{length}:").as_bytes(), name].concat().into(),
             }),
         }

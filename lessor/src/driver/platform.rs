@@ -32,8 +32,15 @@ pub enum Milestone<'a> {
     Waiting(&'a Item),
     /// The client's position in a queue is decided.
     Queued,
-    /// The client got the lock or won the election of this name, with this token.
-    Acquired(&'a Item, LogIndex),
+    /// The client got the lock or won the election.
+    Acquired {
+        /// The name of the lock or election.
+        name: &'a Item,
+        /// A lock and an election of one name do not exclude each other.
+        is_election: bool,
+        /// The fencing token.
+        token: LogIndex,
+    },
     /// The client stops waiting for this name, or releases the lock with this token.
     Left(&'a Item, Option<LogIndex>),
     /// The client's own watch of this item or prefix has lagged, and starts over.

@@ -1,6 +1,5 @@
 //! The trait through which a test runs the user's host.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 
 use lessor::{Config, Instant};
@@ -67,13 +66,4 @@ pub trait Host<M: Model = Leases> {
     fn invariant(&self) -> Result<(), HostError> {
         Ok(())
     }
-}
-
-/// Turns a panic of the host into an error.
-pub fn caught<T>(work: impl FnOnce() -> Result<T, HostError>) -> Result<T, HostError> {
-    catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| {
-        let text =
-            panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied());
-        Err(format!("panicked: {}", text.unwrap_or("no message")).into())
-    })
 }

@@ -98,8 +98,6 @@ pub use self::failure::Failure;
 #[doc(hidden)]
 pub use self::guarantees::MOST_MEMBERS;
 pub use self::guarantees::{Guarantees, RequestKind};
-#[doc(hidden)]
-pub use self::host::caught;
 pub use self::host::{Host, HostError, Restore};
 pub use self::leases::{GENERATED, Leases};
 pub use self::model::{Exchange, Model};

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::results::millis;
 use crate::record::fulfilment::{Checked, Share, Status};
 
 /// A duration in milliseconds for each seed.
@@ -35,9 +36,19 @@ pub(crate) struct Answer {
     /// For `lapsed`: the lapsed clients of each group, by seed.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) lapses: BTreeMap<String, BTreeMap<u64, Share>>,
+    /// For an `answer`: the seeds in which only a retry has got it.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) retried: BTreeMap<u64, Attempts>,
     /// An entry for each range, if some seeds have missed it and some have met it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) depends_on: Vec<Dependence>,
+}
+
+/// How often a request was sent, and how long that took.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Attempts {
+    pub(crate) attempts: u32,
+    pub(crate) ms: u64,
 }
 
 /// How long after a fault a condition became true.
@@ -82,7 +93,10 @@ pub(crate) struct Dependence {
 }
 
 impl Answer {
-    pub(crate) fn count(&mut self, seed: u64, Checked { status, timing, lapses }: &Checked) {
+    pub(crate) fn count(&mut self, seed: u64, checked: &Checked) {
+        let Checked { status, timing, lapses, retried } = checked;
+        let attempts = retried.map(|(attempts, took)| Attempts { attempts, ms: millis(took) });
+        self.retried.extend(attempts.map(|it| (seed, it)));
         let reason = match status {
             Status::Met => {
                 self.met += 1;
@@ -125,6 +139,7 @@ impl Answer {
         self.unchecked.extend(other.unchecked);
         self.doubtful.extend(other.doubtful);
         self.still_false.extend(other.still_false);
+        self.retried.extend(other.retried);
         for (caveat, seeds) in other.caveats {
             *self.caveats.entry(caveat).or_default() += seeds;
         }

@@ -9,7 +9,7 @@ use crate::record::report::Verdict;
 use crate::scenario::{PartName, Script};
 
 /// The version of the format. It shares its numbers with that of a [`Tally`], because `merge` reads both.
-pub(crate) const SCHEMA: u64 = 5;
+pub(crate) const SCHEMA: u64 = 6;
 /// The first version, which lacks the fields that have a default.
 pub(crate) const FIRST_SCHEMA: u64 = 3;
 

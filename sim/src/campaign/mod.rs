@@ -12,8 +12,6 @@ pub(crate) mod exhaust;
 pub(crate) mod files;
 mod fingerprint;
 pub(crate) mod guided;
-#[cfg(feature = "cli")]
-pub(crate) mod machine;
 pub(crate) mod moved_cuts;
 #[cfg(feature = "cli")]
 pub(crate) mod mutants;

@@ -129,6 +129,6 @@ pub(super) fn fallible_steps(script: &Script) -> impl Iterator<Item = &ScriptSte
     script.first_rounds().filter(|step| step.is_fallible())
 }
 
-fn millis(time: Duration) -> u64 {
+pub(super) fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }

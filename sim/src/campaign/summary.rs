@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use super::answers::{Answer, Delays, Part, Samples};
 use super::results::{FileResults, StepCount, fallible_steps};
 use crate::model::text::count;
-use crate::record::fulfilment::Share;
+use crate::record::fulfilment::{ONE_ATTEMPT, Share};
 use crate::scenario::{Script, Span};
 
 pub(crate) struct Summary<'a, T> {
@@ -22,7 +22,8 @@ impl<T> Summary<'_, T> {
     /// The lines for each step and expectation; without `all`, only for those that fell short in some seed.
     pub(crate) fn text(&self, all: bool) -> String {
         let mut lines = self.steps(all);
-        let fell_short = |it: &Answer| it.met < self.seeds || !it.caveats.is_empty();
+        let fell_short =
+            |it: &Answer| it.met < self.seeds || !it.caveats.is_empty() || !it.retried.is_empty();
         for (number, answer) in self.file.expectations.iter().enumerate() {
             if !all && !fell_short(answer) {
                 continue;
@@ -80,11 +81,10 @@ impl<T> Summary<'_, T> {
     fn step(&self, count: &StepCount, text: &str, start_time: &str) -> String {
         let StepCount { line, effective, reasons, .. } = count;
         let seeds = self.seeds;
-        let reasons =
-            String::from_iter(reasons.iter().map(|why| format!("    no effect: {why}\n")));
-        format!(
-            "  line {line}: {text} took effect in {effective} of {seeds}, {start_time}\n{reasons}"
-        )
+        let reasons = String::from_iter(reasons.iter().map(|why| format!("    why not: {why}\n")));
+        // A fault that has hit does not count if no check has seen it.
+        let verb = if *effective == seeds { "took effect" } else { "counted" };
+        format!("  line {line}: {text} {verb} in {effective} of {seeds}, {start_time}\n{reasons}")
     }
 
     /// The line of the expectation with this index.
@@ -111,6 +111,7 @@ impl<T> Summary<'_, T> {
     pub(crate) fn details<'a>(&'a self, answer: &'a Answer) -> Vec<(String, Option<&'a Samples>)> {
         let example = (self.example)(answer).map(|it| (format!("for example in {it}"), None));
         let mut details = Vec::from_iter(example);
+        details.extend(describe_retries(answer).map(|it| (it, None)));
         let names = self.script.name_steps();
         for Delays { step, least_ms, median_ms, most_ms, slowest_seed, ms_by_seed } in
             &answer.became_true
@@ -185,6 +186,17 @@ impl<T> Summary<'_, T> {
         }
         details
     }
+}
+
+/// Says how late the answers came that only a retry has got.
+fn describe_retries(answer: &Answer) -> Option<String> {
+    let (seed, slowest) = answer.retried.iter().max_by_key(|(_, it)| it.ms)?;
+    Some(format!(
+        "in {} only a retry got the answer, at worst after {} and {} attempts (seed {seed}); {ONE_ATTEMPT}",
+        count(answer.retried.len(), "seed", "seeds"),
+        seconds(slowest.ms),
+        slowest.attempts,
+    ))
 }
 
 /// The share of each group, if any client has lapsed.

@@ -16,7 +16,7 @@ use crate::record::report::Report;
 
 use super::Tool;
 use super::input::{as_seed, generate_or_load};
-use super::output::{BAD_INPUT, print_error};
+use super::output::{BAD_INPUT, Heading, print_error};
 use super::target::{Kind, Target};
 use crate::model::file;
 use crate::model::shell::quote_path;
@@ -70,7 +70,7 @@ pub(crate) fn run(tool: &Tool, args: &BundleArgs) -> u8 {
     let explained = tool.testbed.run(&scenario, Job::Explain(&report));
     let about = About::of(tool, &report);
     let leaves_stdout = named.as_ref().is_none_or(|(_, target)| target.leaves_stdout());
-    let written = pack(&text, &report, &explained, &about).and_then(|bytes| match named {
+    let written = pack(tool, &text, &report, &explained, &about).and_then(|bytes| match named {
         Some((path, target)) => target.write_bytes(&bytes).map(|()| path.to_owned()),
         None => {
             let path = format!("{}.zip", scenario.name);
@@ -89,7 +89,7 @@ pub(crate) fn run(tool: &Tool, args: &BundleArgs) -> u8 {
     super::output::print(&format!(
         "{}: {}, hash {}\n  replay it with:\n    {} replay {}\n",
         path.display(),
-        about.verdict,
+        Heading::of_report(&report, report.verdict()).word,
         about.hash,
         tool.called.command,
         quote_path(&path),
@@ -152,6 +152,7 @@ impl About {
 
 /// Builds the archive. The same run gives the same bytes.
 fn pack(
+    tool: &Tool,
     scenario: &str,
     report: &Report,
     explained: &Report,
@@ -169,7 +170,7 @@ fn pack(
         (SCENARIO, scenario),
         ("trace.txt", &trace),
         ("events.jsonl", explained.events.as_deref().unwrap_or_default()),
-        ("timeline.html", &timeline(explained, &[])),
+        ("timeline.html", &timeline(explained, &[tool.replay_field(SCENARIO)])),
     ] {
         archive.start_file(name, SimpleFileOptions::DEFAULT).map_err(|error| error.to_string())?;
         archive.write_all(text.as_bytes()).map_err(|error| error.to_string())?;

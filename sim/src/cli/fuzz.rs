@@ -9,14 +9,13 @@ use clap::Args;
 
 use self::failures::FAILURES;
 pub(super) use self::failures::{Failures, SCENARIO, TIMELINE, keep, place};
-use self::summary::{smoke_test_failure, summary};
+use self::summary::summary;
 use super::Tool;
 use super::input::{seed, shard, time};
 use super::interrupt::Interrupt;
 use super::output::{BAD_INPUT, INTERRUPTED, NOTHING_RAN, count, painted, print, print_error};
 use super::progress::Progress;
 use super::target::Target;
-use crate::campaign::machine::try_machine;
 use crate::campaign::pool::cores;
 use crate::campaign::seeds::{Plan, Tally, run_campaign};
 use crate::host::HANG_TIMEOUT;
@@ -81,14 +80,10 @@ pub(crate) fn run(tool: &Tool, args: &FuzzArgs) -> u8 {
     }
     let interrupt = Interrupt::listen("cancelling the seeds in progress");
     print_error(&describe(&plan));
-    let machine = try_machine().err();
-    if let Some(what) = &machine {
-        print_error(&format!("{}: {}", painted(Verdict::Safety), smoke_test_failure(what)));
-    }
     let total = plan.seeds.map(|seeds| seeds.div_ceil(plan.shard.1));
     let progress = Progress::begin("seeds", total, &interrupt);
     let failures = &Failures::new(tool, None);
-    let tally = Tally { machine, ..search(&plan, failures, &interrupt, &progress, &|_| {}) };
+    let tally = search(&plan, failures, &interrupt, &progress, &|_| {});
     drop(progress);
     if tally.seeds.is_empty() && !interrupt.is_requested() {
         print_error(NO_SEED);

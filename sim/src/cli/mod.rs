@@ -32,6 +32,7 @@ mod debug;
 mod determinism;
 mod diff;
 mod exhaust;
+mod failure;
 mod fuzz;
 mod input;
 mod interrupt;
@@ -164,6 +165,11 @@ impl Tool {
             (None, Some(log)) => format!("{} --log {log}", shell::quote_path(what)),
             (None, None) => shell::quote_path(what),
         }
+    }
+
+    /// The field of a timeline's header that says how to replay the run with these arguments.
+    fn replay_field(&self, arguments: &str) -> (&'static str, serde_json::Value) {
+        ("replay", format!("{} replay {arguments}", self.called.command).into())
     }
 
     /// A fingerprint, preceded by its property's name if it has one.

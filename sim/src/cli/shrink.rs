@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use clap::Args;
 
-use crate::campaign::batch::Replayed;
 use crate::campaign::seeds::fingerprint;
 use crate::campaign::shrink::{Budget, Shortest, add_answers, shrink_failure};
 use crate::campaign::{EXPECTATION, fails_like};
@@ -18,11 +17,10 @@ use crate::record::report::{Report, Verdict};
 use crate::scenario::Script;
 
 use super::Tool;
+use super::failure::reproduce;
 use super::input::{default_directory, generate_or_load, seed, time};
 use super::interrupt::Interrupt;
-use super::output::{
-    BAD_INPUT, INTERRUPTED, count, print, print_error, steps_after_shrink, to_paste,
-};
+use super::output::{INTERRUPTED, count, print, print_error, steps_after_shrink, to_paste};
 use super::progress::Progress;
 use super::target::{Kind, Target};
 use crate::model::file;
@@ -67,16 +65,12 @@ pub(crate) fn run(tool: &Tool, args: &ShrinkArgs) -> u8 {
         scenario.name,
         args.time.as_secs_f64()
     ));
-    let progress = Progress::begin("changes", None, &interrupt);
-    let first = Replayed::of(&tool.testbed, &args.what, &scenario, Job::Plain);
+    let first = match reproduce(tool, (&args.what, &scenario), args.time, &interrupt, "shrink") {
+        Ok(first) => first,
+        Err(code) => return code,
+    };
     let goal = fingerprint(&first.report);
-    if goal.is_empty() {
-        let what = args.what.display();
-        let word = first.verdict().word();
-        drop(progress);
-        print_error(&format!("{what}: the scenario is {word}, so there is no failure to shrink"));
-        return BAD_INPUT;
-    }
+    let progress = Progress::begin("changes", None, &interrupt);
     // Keep only the unmet expectation. Otherwise another one that fails for lack of steps would count as the same
     // failure.
     if let (None, Some(miss)) =
@@ -127,7 +121,8 @@ fn finish(
     // A scenario that is still long would overrun the time limit.
     if shrunk.complete {
         let others = Vec::from_iter(
-            OTHER_SEEDS.map(|seed| tool.testbed.run(&found.with_seed(seed), Job::Plain)),
+            OTHER_SEEDS
+                .map_while(|seed| tool.testbed.try_job(&found.with_seed(seed), Job::Plain).ok()),
         );
         let failed = others.iter().filter(|it| fails_like(it, goal, &again)).count();
         let advice = if 2 * failed < others.len() { FRAGILE } else { "" };
@@ -160,7 +155,8 @@ fn finish(
     );
     let page = matches!(target, Target::File(_)).then(|| output.with_extension("html"));
     let code = target.write(again.verdict().code(), &text);
-    let page = page.map(|path| match file::add(&path, timeline(&explained, &[]).as_bytes()) {
+    let html = || timeline(&explained, &[tool.replay_field(&quote_path(&output))]);
+    let page = page.map(|path| match file::add(&path, html().as_bytes()) {
         Ok(path) => format!("  # timeline: {}\n", path.display()),
         Err(error) => format!("  # {}: cannot save the timeline: {error}\n", path.display()),
     });

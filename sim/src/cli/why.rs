@@ -8,23 +8,22 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::json;
 
-use crate::campaign::batch::Replayed;
 use crate::campaign::deadline;
 use crate::campaign::seeds::fingerprint;
 use crate::campaign::why::{Curve, LATE, Moment, decisive, measure};
 use crate::host::Job;
 use crate::model::text;
 use crate::record::evidence::Evidence;
-use crate::record::fulfilment::Actual;
 use crate::record::picture::timeline;
 use crate::record::report::Report;
 use crate::record::trace::Line;
 use crate::scenario::Script;
 
 use super::Tool;
+use super::failure::reproduce;
 use super::input::{generate_or_load, seed, time};
 use super::interrupt::Interrupt;
-use super::output::{BAD_INPUT, Heading, INTERRUPTED, print, print_error};
+use super::output::{Heading, INTERRUPTED, print, print_error};
 use super::progress::Progress;
 use super::target::Target;
 
@@ -66,14 +65,11 @@ pub(crate) fn run(tool: &Tool, args: &WhyArgs) -> u8 {
         scenario.name,
         args.time.as_secs_f64()
     ));
-    let first = Replayed::of(&tool.testbed, &args.what, &scenario, Job::Plain);
+    let first = match reproduce(tool, (&args.what, &scenario), args.time, &interrupt, "explain") {
+        Ok(first) => first,
+        Err(code) => return code,
+    };
     let goal = fingerprint(&first.report);
-    if goal.is_empty() {
-        let what = args.what.display();
-        let word = first.verdict().word();
-        print_error(&format!("{what}: the scenario is {word}, so there is no failure to explain"));
-        return BAD_INPUT;
-    }
     let progress = Progress::begin("times tried", None, &interrupt);
     let done = || progress.done();
     let time = args.time.saturating_sub(first.wall);
@@ -92,11 +88,8 @@ pub(crate) fn run(tool: &Tool, args: &WhyArgs) -> u8 {
     let explained = tool.testbed.run(&scenario, Job::Explain(&first.report));
     let decided = decisive(moments);
     let fixed = explained.trace.fulfilment.with_fixed_times(&scenario);
-    let mut lines = decided.map(|decided| lines(&fixed, &explained, decided)).unwrap_or_default();
-    let is_direct = !lines.is_empty();
-    if !is_direct {
-        lines = consequences(&explained, decided.map(|(before, _)| before.at));
-    }
+    let sections = explain(&fixed, &explained, decided);
+    let lines = sections.iter().flat_map(|(_, lines)| lines);
     let document = json!({
         "schema": 1,
         "name": scenario.name,
@@ -113,21 +106,26 @@ pub(crate) fn run(tool: &Tool, args: &WhyArgs) -> u8 {
             "after_ns": nanos(before),
             "until_ns": nanos(after),
         })),
-        "lines": lines.iter().map(ToString::to_string).collect::<Vec<_>>(),
+        "lines": lines.map(ToString::to_string).collect::<Vec<_>>(),
     });
     let code = match html {
         Target::Nowhere => code,
         Target::Stdout | Target::Stream(..) | Target::File(_) => {
             let curve =
                 (!moments.is_empty()).then(|| ("why", json!({ "moments": document["moments"] })));
-            html.write(code, &timeline(&explained, curve.as_slice()))
+            let replay =
+                tool.replay_field(&format!("{} --seed {}", tool.source(&args.what), scenario.seed));
+            html.write(
+                code,
+                &timeline(&explained, &Vec::from_iter(curve.into_iter().chain([replay]))),
+            )
         }
     };
     let prints = target.leaves_stdout();
     let code = target.write_json(code, &document);
     if prints {
         let finding = first.report.findings().next().unwrap_or_default();
-        let curve = describe(&curve, complete, decided, is_direct, &lines);
+        let curve = describe(&curve, complete, decided, &sections);
         print(&format!("{}: {finding}\n\n{curve}", Heading::of(&first)));
     }
     code
@@ -138,8 +136,7 @@ fn describe(
     Curve { moments, is_sweep }: &Curve,
     is_complete: bool,
     decided: Option<(Moment, Moment)>,
-    is_direct: bool,
-    lines: &[Line],
+    sections: &[Section],
 ) -> String {
     let mut text = String::new();
     if *is_sweep {
@@ -190,14 +187,9 @@ fn describe(
             );
         }
     }
-    if !is_direct && !lines.is_empty() {
-        text.push_str(match decided {
-            Some(_) => "a draw at that moment, such as that of a timeout, leads to:\n",
-            None => "the events that lead to the failure:\n",
-        });
-    }
-    for line in lines {
-        let _ = writeln!(text, "  | {line}");
+    for (heading, lines) in sections {
+        text += heading;
+        text.extend(lines.iter().map(|line| format!("  | {line}\n")));
     }
     text
 }
@@ -207,16 +199,32 @@ fn nanos(moment: Moment) -> u64 {
     u64::try_from(moment.at.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// The first lines of the evidence after a deciding moment, or else from the expiry that an expectation has missed, or
-/// else its last ones.
-fn consequences(report: &Report, decided: Option<Duration>) -> Vec<Line> {
-    let evidence = Vec::from_iter(Evidence::of(report).lines().cloned());
-    let first = decided.and_then(|at| evidence.iter().position(|line| line.at > at));
-    let miss = report.trace.fulfilment.missed.first();
-    let has_expired = miss.is_some_and(|it| it.actual == Actual::Expired);
-    let expiry = || evidence.iter().rposition(|line| has_expired && line.kind == "expire");
-    let first = first.or_else(expiry).unwrap_or(evidence.len().saturating_sub(LINES));
-    evidence.into_iter().skip(first).take(LINES).collect()
+/// Lines of the trace, and a heading that says what they show.
+type Section = (&'static str, Vec<Line>);
+
+/// The events at the deciding moment and the changes of the failure's subject. Without either, it says so.
+fn explain(scenario: &Script, report: &Report, decided: Option<(Moment, Moment)>) -> Vec<Section> {
+    let evidence = Evidence::of(report);
+    let mut sections = Vec::from_iter(decided.map(|decided| {
+        let direct = lines(scenario, report, decided);
+        if !direct.is_empty() {
+            return ("", direct);
+        }
+        let later = evidence.lines().filter(|line| line.at > decided.0.at).take(LINES).cloned();
+        ("a draw at that moment, such as that of a timeout, leads to:\n", later.collect())
+    }));
+    let changes = Vec::from_iter(evidence.changes().iter().copied().cloned());
+    sections.push(("these events changed what the failure is about:\n", changes));
+    sections.retain(|(_, lines)| !lines.is_empty());
+    if sections.is_empty() {
+        let mut last = Vec::from_iter(evidence.lines().rev().take(LINES).cloned());
+        last.reverse();
+        sections.push((
+            "no event can be named as the cause; these are only the last before the failure:\n",
+            last,
+        ));
+    }
+    sections
 }
 
 /// The scenario's steps between two points, followed by the faults, role changes and causes of the failure. If there
@@ -288,10 +296,10 @@ mod tests {
         let summary = |rates: &[u32]| {
             let moment = |&failed| Moment { at: Duration::ZERO, futures: 100, failed };
             let moments = Vec::from_iter(rates.iter().map(moment));
-            describe(&Curve { moments, is_sweep: true }, true, None, false, &[])
+            describe(&Curve { moments, is_sweep: true }, true, None, &[])
         };
         let interrupted =
-            describe(&Curve { moments: Vec::new(), is_sweep: false }, false, None, false, &[]);
+            describe(&Curve { moments: Vec::new(), is_sweep: false }, false, None, &[]);
         assert!(
             interrupted.ends_with("the curve is incomplete\n") && !interrupted.contains("sweep")
         );

@@ -165,6 +165,7 @@ impl Focus<'_> {
                 client: None,
                 expected: None,
                 timeout,
+                until: None,
             };
             self.add(at + ttl + self.scenario.log.commit - early, renew);
         }

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use lessor::driver::{CallError, Runtime as _};
 use lessor::{Error, Instant, Request, RequestError};
-use lessor_test::{Call, Replies, caught};
+use lessor_test::{Call, Replies};
 use send_wrapper::SendWrapper;
 use tokio::sync::{mpsc, oneshot};
 
-use super::{Guarantees, Host, HostError, Seat, SimRuntime, lock};
+use super::{Guarantees, Host, HostError, Seat, SimRuntime, lock, panics};
 use crate::world::Sharing;
 
 /// How often a process that does not serve is asked again.
@@ -88,6 +88,13 @@ impl<H: lessor_test::Host + 'static> Host for Adapter<H> {
             role.handle_news(now, &seat, news);
         }
     }
+}
+
+/// Turns a panic of the host into an error with its location.
+fn caught<T>(work: impl FnOnce() -> Result<T, HostError>) -> Result<T, HostError> {
+    panics::catch(work).unwrap_or_else(|panic| {
+        if panic.is_of_testbed() { panics::resume(panic) } else { Err(panic.to_string().into()) }
+    })
 }
 
 /// Creates the calls of one process.

@@ -20,6 +20,10 @@ pub(crate) enum Subject {
     Topic(Topic),
     /// An earlier event that the checker compared with the failing one, by its time.
     Event(Duration),
+    /// A log entry that has changed what an expectation is about.
+    Change(LogIndex),
+    /// The lines of this topic are the changes of what an expectation is about.
+    Changes(Topic),
     /// The last call of the client that is also a subject.
     LastCall,
     /// Any client of an application.
@@ -103,17 +107,21 @@ impl Subject {
 
     /// The lease and the items that a request names.
     pub(crate) fn of_request(request: &Request) -> impl Iterator<Item = Self> {
-        let items = if let Request::Attach { items, .. }
+        let items = Self::items_of(request).iter().map(Self::item);
+        request.lease().map(Self::Lease).into_iter().chain(items)
+    }
+
+    pub(crate) fn items_of(request: &Request) -> &[Item] {
+        if let Request::Attach { items, .. }
         | Request::Detach { items, .. }
         | Request::Claim { items, .. } = request
         {
-            &items[..]
+            items
         } else if let Request::LeaseOf { item } = request {
             std::slice::from_ref(item)
         } else {
             &[]
-        };
-        request.lease().map(Self::Lease).into_iter().chain(items.iter().map(Self::item))
+        }
     }
 
     /// The lease of a built-in client's call, and the lock, election or keys that it names.

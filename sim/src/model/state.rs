@@ -18,6 +18,8 @@ pub struct State {
     pub holders: BTreeMap<Item, LeaseId>,
     /// The simulated host's data.
     pub host: HostData,
+    /// The items that were detached, and that no lease has held since. A host keeps its keys of those.
+    pub(crate) detached: BTreeSet<Item>,
 }
 
 /// A lease's replicated state.
@@ -85,6 +87,7 @@ impl State {
                 let held = |item: &&Item| self.holders.get(*item) == Some(id);
                 let held: Vec<Item> = items.iter().filter(held).cloned().collect();
                 self.hold(&held, None, &mut applied);
+                self.detached.extend(held);
             }
             Some(Command::Host(command))
                 if command.lease.is_none_or(|id| self.leases.contains_key(&id)) =>
@@ -123,6 +126,7 @@ impl State {
             {
                 lease.items.insert(item.clone());
                 self.holders.insert(item.clone(), id);
+                self.detached.remove(item);
             }
             applied.items.insert(item.clone());
         }

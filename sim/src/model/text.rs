@@ -176,7 +176,7 @@ pub(crate) fn label(command: &Command) -> &'static str {
         Command::Detach { .. } => "detached",
         Command::Claim { .. } => "claimed",
         Command::Checkpoint { .. } => "checkpointed",
-        Command::Host(_) => "host commands",
+        Command::Host(_) => "executed by the host",
     }
 }
 
@@ -193,4 +193,8 @@ pub(crate) fn span(span: Duration) -> String {
 /// A number with a singular or plural noun.
 pub(crate) fn count(number: usize, one: &str, many: &str) -> String {
     format!("{number} {}", if number == 1 { one } else { many })
+}
+
+pub(crate) fn leases(number: usize) -> String {
+    count(number, "lease", "leases")
 }

@@ -9,7 +9,7 @@ use lessor::LeaseId;
 use serde::{Deserialize, Serialize};
 
 use super::report::Unmet;
-use crate::model::text::moment;
+use crate::model::text::{moment, span};
 use crate::scenario::{AnswerKind, ExpectId, Script, ScriptStep, Start, whole_millis};
 
 #[derive(Clone, Debug, Default)]
@@ -31,6 +31,32 @@ pub(crate) struct Fulfilment {
     pub(crate) timings: BTreeMap<ExpectId, Timing>,
     /// For each expectation on `lapsed`, the lapsed clients of each herd, or of each other client's name.
     pub(crate) lapses: BTreeMap<ExpectId, BTreeMap<String, Share>>,
+    /// The answers that only a retry has got.
+    pub(crate) retried: BTreeMap<ExpectId, Retried>,
+}
+
+/// The attempts of a step whose last answer differs from its first.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Retried {
+    pub(crate) line: usize,
+    pub(crate) first: AnswerKind,
+    pub(crate) attempts: u32,
+    pub(crate) took: Duration,
+}
+
+/// The advice that follows a [`Retried`].
+pub(crate) const ONE_ATTEMPT: &str = "to ask about the first attempt, add `until = \"any\"`";
+
+impl fmt::Display for Retried {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "that took {} and {} attempts, of which the first was answered {}; {ONE_ATTEMPT}",
+            span(self.took),
+            self.attempts,
+            self.first.word()
+        )
+    }
 }
 
 /// The virtual times of a scenario's steps and checks, in their order.
@@ -77,7 +103,8 @@ impl Fulfilment {
         let expectations = met.chain(missed).chain(skipped).map(|(id, status)| {
             let timing = self.timings.get(&id).cloned().unwrap_or_default();
             let lapses = self.lapses.get(&id).cloned().unwrap_or_default();
-            (id, Checked { status, timing, lapses })
+            let retried = self.retried.get(&id).map(|it| (it.attempts, it.took));
+            (id, Checked { status, timing, lapses, retried })
         });
         RunResults {
             effective: self.effective.clone(),
@@ -135,11 +162,13 @@ pub(crate) struct Checked {
     pub(crate) status: Status,
     pub(crate) timing: Timing,
     pub(crate) lapses: BTreeMap<String, Share>,
+    /// The attempts and the time, if only a retry has got the answer.
+    pub(crate) retried: Option<(u32, Duration)>,
 }
 
 impl From<Status> for Checked {
     fn from(status: Status) -> Self {
-        Self { status, timing: Timing::default(), lapses: BTreeMap::new() }
+        Self { status, timing: Timing::default(), lapses: BTreeMap::new(), retried: None }
     }
 }
 
@@ -168,6 +197,17 @@ pub(crate) struct Miss {
     pub(crate) contenders: BTreeSet<Contender>,
     /// Whether the lease and the items in question had existed. Shrinking keeps that.
     pub(crate) has_subject: bool,
+    /// How the leases have come to their state. Shrinking keeps that too.
+    pub(crate) course: Course,
+}
+
+/// What the log has done to the subject of an expectation.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Course {
+    /// Whether the expectation would have been met after an earlier change.
+    pub(crate) was_met: bool,
+    /// The name of the last command that changed the subject, or "expiry".
+    pub(crate) last_change: Option<&'static str>,
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]

@@ -42,12 +42,15 @@ impl OwnUse {
         storage.chain(responses).filter(|(_, count)| *count > 0)
     }
 
+    /// Says so if the storage was needed and never written, which even one seed shows.
+    pub(crate) fn unwritten(marks: &BTreeMap<String, u64>) -> Option<String> {
+        (marks.contains_key(NEEDED) && !marks.contains_key(WRITTEN)).then(|| UNWRITTEN.to_owned())
+    }
+
     /// What a campaign with these marks has left untested.
     pub(crate) fn gaps(marks: &BTreeMap<String, u64>) -> Vec<String> {
         let count = |name: &str| marks.get(name).copied().unwrap_or_default();
-        let storage = [(NEEDED, WRITTEN, UNWRITTEN), (WRITTEN, LOST, UNHARMED)];
-        let storage =
-            storage.into_iter().filter(|(cause, effect, _)| count(cause) > 0 && count(effect) == 0);
+        let unharmed = (count(WRITTEN) > 0 && count(LOST) == 0).then(|| UNHARMED.to_owned());
         let unserved = RequestKind::ALL.into_iter().filter_map(|kind| {
             let [served, unknown] = response_marks(kind).map(|name| count(&name));
             (served == 0 && unknown >= ENOUGH_UNKNOWN).then(|| {
@@ -57,7 +60,7 @@ impl OwnUse {
                 )
             })
         });
-        storage.map(|(.., text)| text.to_owned()).chain(unserved).collect()
+        Self::unwritten(marks).into_iter().chain(unharmed).chain(unserved).collect()
     }
 }
 

@@ -8,9 +8,10 @@ use base64::engine::general_purpose::STANDARD;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::evidence::Evidence;
+use super::fulfilment::Miss;
 use super::report::Report;
 
 mod pack;
@@ -23,6 +24,8 @@ pub(crate) fn timeline(report: &Report, more: &[(&str, Value)]) -> String {
     if !report.trace.failures().is_empty() {
         header["evidence"] = Evidence::of(report).to_json();
     }
+    let miss = |it: &Miss| json!({ "line": it.line, "found": it.found, "expected": it.expected });
+    header["misses"] = report.trace.fulfilment.missed.iter().map(miss).collect();
     for (name, value) in more {
         header[*name] = value.clone();
     }

@@ -25,6 +25,8 @@ pub(crate) struct Tag {
     pub(crate) call: Option<CallTag>,
     /// Whether the line ends a call that no member has served, so that its client may retry it.
     pub(crate) is_retryable: bool,
+    /// Whether the line is that of a power cut during unsynced writes.
+    pub(crate) hits_writes: bool,
     /// The behaviour of etcd that a server has imitated.
     pub(crate) imitation: Option<Box<str>>,
 }
@@ -59,6 +61,7 @@ impl Tag {
             client: None,
             call: None,
             is_retryable: false,
+            hits_writes: false,
             imitation: None,
         }
     }
@@ -91,6 +94,9 @@ impl Tag {
             Kind::Disk(_) => Topic::Disk.into(),
             Kind::Fault { fault, .. } => Self::of_fault(Topic::Fault, fault),
             Kind::Over { fault, .. } => Self::of_fault(Topic::FaultEnd, fault),
+            Kind::PowerLost { cut, .. } => {
+                Self { hits_writes: cut.is_some_and(|it| it.unsynced > 0), ..Topic::Fault.into() }
+            }
             Kind::KeysLeft { .. } => Topic::Commit.into(),
             Kind::Asked { call, request, .. } => Self::of_call(call, request, CallStage::Sent),
             Kind::Answered { call, request, answer, .. } => Self::of_answer(call, request, answer),

@@ -1,4 +1,4 @@
-//! The `answer` of a step.
+//! The `answer` and the `until` of a step.
 
 use std::fmt;
 
@@ -71,7 +71,7 @@ impl AnswerKind {
     }
 }
 
-/// A kind of response, or any other one. A step runs alike for both, so that only one of them can be met.
+/// A kind of response, or any other one. It never changes how its step runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct ExpectedAnswer {
     pub(crate) kind: AnswerKind,
@@ -115,5 +115,35 @@ impl<'de> de::Visitor<'de> for Visitor {
 
         let Negation { not } = Negation::deserialize(MapAccessDeserializer::new(map))?;
         Ok(ExpectedAnswer { kind: not, is_negated: true })
+    }
+}
+
+/// The response at which a step's client stops retrying, although no member has served its request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Until {
+    Any,
+    /// With [`AnswerKind::None`], the step is over once its request is sent.
+    Kind(AnswerKind),
+}
+
+impl Until {
+    pub(crate) fn word(self) -> &'static str {
+        match self {
+            Self::Any => "any",
+            Self::Kind(kind) => kind.word(),
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for Until {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let word = String::deserialize(deserializer)?;
+        if word == Self::Any.word() {
+            return Ok(Self::Any);
+        }
+        let kind = AnswerKind::deserialize(StrDeserializer::<D::Error>::new(&word));
+        let expected = &"\"any\" or an answer, such as \"not-primary\"";
+        kind.map(Self::Kind)
+            .map_err(|_| de::Error::invalid_value(de::Unexpected::Str(&word), expected))
     }
 }

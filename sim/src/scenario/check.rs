@@ -12,9 +12,9 @@ use serde::Deserialize as _;
 use toml::Spanned;
 
 use super::deployment::Settings;
-use super::error::{REFERENCE, pasted, sentence};
+use super::error::{REFERENCE, not_toml, pasted, sentence};
 use super::fault::unknown_member;
-use super::file::{self, Ask, File};
+use super::file::{self, Ask, Delivery, File};
 use super::omitted::Omitted;
 use super::operation::Operation;
 use super::ranges::{self, Ranges};
@@ -89,7 +89,7 @@ pub(super) fn parse_with(
     let document = spelling::parse(text).map_err(|error| {
         let line = error.span().map_or(1, |span| line(span.start));
         let pasted = text.lines().nth(line - 1).and_then(pasted);
-        invalid(line, pasted.unwrap_or_else(|| sentence(&error)))
+        invalid(line, pasted.unwrap_or_else(|| not_toml(&error)))
     })?;
     // Another schema may have other fields, so check the version first.
     let head = file::Head::of(&document).map_err(syntax)?;
@@ -352,18 +352,18 @@ impl Checker {
     }
 
     fn ask(&self, ask: Ask) -> Result<Instruction, Diagnostic> {
-        let (request, member, lessee, answer, timeout): RequestParts = match ask {
+        let (request, Delivery { member, lessee, answer, timeout, until }) = match ask {
             Ask::Grant(grant) => {
                 let ttl = requested_ttl(&grant.ttl, grant.answer)?;
                 let id = grant.lease.as_ref().map(lease).transpose()?;
                 let request = Request::Grant { id, ttl };
-                (request, grant.member, grant.lessee, grant.answer, grant.timeout)
+                (request, grant.delivery())
             }
             Ask::GrantOnce(grant) => {
                 let request = RequestId((*grant.request.get_ref()).into());
                 let ttl = requested_ttl(&grant.ttl, grant.answer)?;
                 let request = Request::GrantOnce { request, ttl };
-                (request, grant.member, grant.lessee, grant.answer, grant.timeout)
+                (request, grant.delivery())
             }
             Ask::Revoke(of) => of_lease(of, |id| Request::Revoke { id })?,
             Ask::Renew(of) => of_lease(of, |id| Request::Renew { id })?,
@@ -373,7 +373,7 @@ impl Checker {
                 let after = of.after.as_deref().map(Item::from);
                 let request =
                     Request::Items { id: lease(&of.lease)?, after, limit: of.limit as usize };
-                (request, of.member, of.lessee, of.answer, of.timeout)
+                (request, of.delivery())
             }
             Ask::Attach(of) => of_items(of, |id, items| Request::Attach { id, items })?,
             Ask::Detach(of) => of_items(of, |id, items| Request::Detach { id, items })?,
@@ -381,25 +381,32 @@ impl Checker {
             Ask::Leases(of) => {
                 let after = of.after.as_ref().map(|id| after(id, of.order)).transpose()?;
                 let request = Request::Leases { order: of.order, after, limit: of.limit as usize };
-                (request, of.member, of.lessee, of.answer, of.timeout)
+                (request, of.delivery())
             }
             Ask::LeaseOf(of) => {
                 let request = Request::LeaseOf { item: of.item.as_str().into() };
-                (request, of.member, of.lessee, of.answer, of.timeout)
+                (request, of.delivery())
             }
             Ask::Host(of) => {
                 let lease = of.lease.as_ref().map(lease).transpose()?;
                 let items = items(&of.items);
-                let payload = of.payload.into_bytes();
+                let payload = of.payload.as_bytes().to_vec();
                 let request = Request::Host(HostCommand { lease, items, payload });
-                (request, of.member, of.lessee, of.answer, of.timeout)
+                (request, of.delivery())
             }
-            Ask::Promote(of) => (Request::Promote, of.member, None, of.answer, None),
-            Ask::Demote(of) => (Request::Demote, of.member, None, of.answer, None),
+            Ask::Promote(of) => (Request::Promote, of.delivery()),
+            Ask::Demote(of) => (Request::Demote, of.delivery()),
         };
         let member = member.map(|member| self.member(&member)).transpose()?;
         let timeout = timeout.map(|span| positive("timeout", &span)).transpose()?;
-        Ok(Instruction::Request { request, member, client: lessee, expected: answer, timeout })
+        Ok(Instruction::Request {
+            request,
+            member,
+            client: lessee,
+            expected: answer,
+            timeout,
+            until,
+        })
     }
 
     pub(super) fn member(&self, member: &Spanned<i64>) -> Result<MemberId, Diagnostic> {
@@ -425,23 +432,19 @@ impl Checker {
     }
 }
 
-/// A request, its member, its client, the expected response and the timeout.
-type RequestParts =
-    (Request, Option<Spanned<i64>>, Option<String>, Option<ExpectedAnswer>, Option<Spanned<Span>>);
-
 fn of_lease(
     of: file::OfLease,
     request: fn(LeaseId) -> Request,
-) -> Result<RequestParts, Diagnostic> {
-    Ok((request(lease(&of.lease)?), of.member, of.lessee, of.answer, of.timeout))
+) -> Result<(Request, Delivery), Diagnostic> {
+    Ok((request(lease(&of.lease)?), of.delivery()))
 }
 
 fn of_items(
     of: file::OfItems,
     request: fn(LeaseId, Vec<Item>) -> Request,
-) -> Result<RequestParts, Diagnostic> {
+) -> Result<(Request, Delivery), Diagnostic> {
     let request = request(lease(&of.lease)?, items(&of.items));
-    Ok((request, of.member, of.lessee, of.answer, of.timeout))
+    Ok((request, of.delivery()))
 }
 
 /// The last lease of the previous page, of which only the id matters.

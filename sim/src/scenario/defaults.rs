@@ -138,14 +138,18 @@ impl Script {
         let began = self.steps.last().map_or(Duration::ZERO, |step| step.at);
         let pause = self.pause();
         let has_time = omitted.duration || over + pause < self.duration;
+        // These checks share one moment, so that they describe one state of the leases.
+        let is_soon = has_time
+            && self.expects.iter().any(|expect| {
+                omitted.check_time(expect.position) == CheckTime::Omitted
+                    && self.has_unrenewed_subject(&expect.condition, environment)
+            });
         let starts = Vec::from_iter(self.expects.iter().map(|expect| {
+            let condition = &expect.condition;
+            let is_on_leases = condition.reads_store() || condition.lease().is_some();
             match omitted.check_time(expect.position) {
                 CheckTime::Stated(start) => start,
-                CheckTime::Omitted
-                    if has_time && self.has_unrenewed_subject(&expect.condition, environment) =>
-                {
-                    Start::AfterEnd(pause)
-                }
+                CheckTime::Omitted if is_soon && is_on_leases => Start::AfterEnd(pause),
                 CheckTime::Omitted | CheckTime::Eventually | CheckTime::Throughout => Start::Fixed,
             }
         }));

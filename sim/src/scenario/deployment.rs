@@ -64,7 +64,7 @@ impl TryFrom<u32> for ElectionTicks {
     fn try_from(ticks: u32) -> Result<Self, String> {
         match ticks {
             3..=100 => Ok(Self(ticks)),
-            _ => Err(format!("election_ticks is {ticks}; use 3 to 100")),
+            _ => Err(format!("it is {ticks}; use 3 to 100")),
         }
     }
 }

@@ -106,7 +106,7 @@ pub(super) fn sentence(error: &toml::de::Error) -> String {
         );
     }
     let table = table.map_or(String::new(), |table| format!(" in {table}"));
-    let Some(field) = field else { return syntax(&message) };
+    let Some(field) = field else { return message };
     if let Some((unknown, expected)) = quoted(&message, "unknown variant `") {
         return format!("`{field}`{table} is `{unknown}`; allowed: {}", names(expected).join(", "));
     }
@@ -117,7 +117,7 @@ pub(super) fn sentence(error: &toml::de::Error) -> String {
     let Some((found, expected)) =
         invalid.into_iter().flatten().find_map(|rest| rest.rsplit_once(", expected "))
     else {
-        return syntax(&message);
+        return format!("`{field}`{table} is invalid: {message}");
     };
     let found = found.trim_end_matches(" as i128");
     // A role is a number by now, which the user would not recognise.
@@ -194,8 +194,9 @@ fn names(expected: &str) -> Vec<&str> {
     expected.split('`').skip(1).step_by(2).collect()
 }
 
-fn syntax(message: &str) -> String {
-    match message {
+/// Restates an error in the syntax of TOML.
+pub(super) fn not_toml(error: &toml::de::Error) -> String {
+    match &*error.message().replace('\n', " ") {
         "duplicate key" => "this key or table is defined twice; keep one of them".to_owned(),
         message => format!("this is not valid TOML: {message}"),
     }

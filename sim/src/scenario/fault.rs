@@ -402,6 +402,12 @@ impl Fault {
         self.clone().span_mut().and_then(|span| *span)
     }
 
+    /// Whether the fault ends or freezes its member's process.
+    pub(crate) fn takes_member_down(&self) -> bool {
+        use FaultKind::{Abort, Crash, Kill, Pause, Stop};
+        matches!(self.kind(), Crash | Kill | Stop | Abort | Pause)
+    }
+
     /// The members that the fault names.
     #[must_use]
     pub fn members(&self) -> Vec<MemberId> {

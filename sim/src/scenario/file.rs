@@ -189,6 +189,14 @@ macro_rules! requests {
             pub(super) answer: Option<super::ExpectedAnswer>,
             #[serde(alias = "patience")]
             pub(super) timeout: Option<Spanned<Span>>,
+            pub(super) until: Option<super::Until>,
+        }
+
+        impl $name {
+            pub(super) fn delivery(self) -> Delivery {
+                let Self { member, lessee, answer, timeout, until, .. } = self;
+                Delivery { member, lessee, answer, timeout, until }
+            }
         }
     )*};
 }
@@ -209,6 +217,23 @@ requests! {
 pub(super) struct OfHandle {
     pub(super) member: Option<Spanned<i64>>,
     pub(super) answer: Option<super::ExpectedAnswer>,
+    pub(super) until: Option<super::Until>,
+}
+
+impl OfHandle {
+    pub(super) fn delivery(self) -> Delivery {
+        let Self { member, answer, until } = self;
+        Delivery { member, lessee: None, answer, timeout: None, until }
+    }
+}
+
+/// The fields that all requests have.
+pub(super) struct Delivery {
+    pub(super) member: Option<Spanned<i64>>,
+    pub(super) lessee: Option<String>,
+    pub(super) answer: Option<super::ExpectedAnswer>,
+    pub(super) timeout: Option<Spanned<Span>>,
+    pub(super) until: Option<super::Until>,
 }
 
 #[derive(Deserialize)]

@@ -3,24 +3,31 @@
 use super::operation::{Activity, Operation, Procedure, Rebuild, Workload};
 use super::trigger::{RoleFilter, TriggerSpec};
 use super::{Fault, Need, PartName, Policy, Script, Span, write};
+use crate::model::text;
 
 impl Script {
     /// Returns the first line of the trace. Only the run shows whether a custom host uses the log and the store.
     pub(crate) fn describe_parts(&self, uses_log: bool, uses_store: bool) -> String {
         let Self { members, log_name, store, host, deployment, .. } = self;
-        let traits = [
-            (self.forwards, ", forwarding"),
-            (self.defers_commits(), ", deferred commits"),
+        let members = text::count((*members).into(), "member", "members");
+        let host = if *host == PartName::DRIVER {
+            "the built-in host".to_owned()
+        } else {
+            format!("the host \"{host}\"")
+        };
+        let is_custom = deployment.custom_storage && *store != PartName::JOURNAL;
+        let clauses = [
+            (true, format!("{members} on {host}")),
+            (uses_log, format!(", with the log \"{log_name}\"")),
             (
-                uses_store && deployment.custom_storage && *store != PartName::JOURNAL,
-                ", custom storage",
+                uses_store,
+                format!("{} the store \"{store}\"", if uses_log { " and" } else { ", with" }),
             ),
+            (uses_store && is_custom, " on the host's own storage".to_owned()),
+            (self.forwards, "; followers forward requests".to_owned()),
+            (self.defers_commits(), "; the store commits after the log".to_owned()),
         ];
-        let traits: String =
-            traits.iter().filter_map(|(has, words)| has.then_some(*words)).collect();
-        let log = if uses_log { format!("log {log_name}, ") } else { String::new() };
-        let store = if uses_store { format!("store {store}, ") } else { String::new() };
-        format!("a cluster of {members}: {log}{store}host {host}{traits}")
+        clauses.into_iter().filter_map(|(applies, words)| applies.then_some(words)).collect()
     }
 
     /// Returns the opening lines of the trace, which describe the settings.

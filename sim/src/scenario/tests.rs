@@ -56,6 +56,7 @@ fn parse_valid_file() {
         client: lessee,
         expected: answer,
         timeout: None,
+        until: None,
     };
     let member = MemberId(2);
     let crash = Fault::Crash(Crash {

@@ -231,7 +231,14 @@ pub(super) fn member(member: MemberId, variables: &Variables) -> String {
 
 fn instruction(action: &Instruction) -> String {
     match action {
-        Instruction::Request { request, member, client: lessee, expected: answer, timeout } => {
+        Instruction::Request {
+            request,
+            member,
+            client: lessee,
+            expected: answer,
+            timeout,
+            until,
+        } => {
             let name = text::name_of_request(request);
             let fields = self::request(request);
             let lessee = lessee.as_deref().map(quoted);
@@ -239,6 +246,7 @@ fn instruction(action: &Instruction) -> String {
             let timeout = timeout.map(self::span);
             let fields = fields.maybe("member", *member).maybe("lessee", lessee);
             let fields = fields.maybe("answer", answer).maybe("timeout", timeout);
+            let fields = fields.maybe("until", until.map(|it| quoted(it.word())));
             format!("{name} = {}", fields.inline())
         }
         Instruction::Fault(fault) => self::fault(fault),

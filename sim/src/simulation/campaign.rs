@@ -32,7 +32,8 @@ impl Campaign {
         })
     }
 
-    /// As [`Simulation::seeds`]. Fewer than 100 are never [vacuous](crate::record::report::Verdict::Vacuous).
+    /// As [`Simulation::seeds`]. Fewer than 100 are [vacuous](crate::record::report::Verdict::Vacuous) only if a
+    /// durable host or store never writes.
     pub fn seeds(self, seeds: Range<u64>) -> Self {
         Self(self.0.seeds(seeds))
     }

@@ -15,6 +15,7 @@ mod failures;
 mod guided;
 mod host_limits;
 mod liveness;
+mod machine;
 mod operations;
 mod properties;
 #[cfg(all(tokio_unstable, target_os = "linux"))]

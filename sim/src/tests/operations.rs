@@ -18,7 +18,7 @@ fn trace_has_sentences() {
     let report =
         Testbed::new().replay(&parse(include_str!("../../tests/fixtures/scenario-3.toml")));
     let lines = report.trace.lines();
-    assert!(lines[0].words.ends_with("log raft, store redb, host driver, deferred commits"));
+    assert!(lines[0].words.ends_with("the store \"redb\"; the store commits after the log"));
     for line in [
         ("setup", "trigger from 6s, on commit at member 1: kill, restart after 1s"),
         ("fault", "its connections carry 8000 bytes/s, for 3s"),

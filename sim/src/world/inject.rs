@@ -28,6 +28,9 @@ pub(super) enum HasEffect {
 pub(super) const IDLE_DISK: &str =
     "nothing wrote to the disk; add a herd with `renew_every` and `writes`";
 
+const MEMBER_DOWN: &str =
+    "its member was down already; give the fault that took it down a `for`, or add a `restart`";
+
 #[expect(clippy::wildcard_enum_match_arm, reason = "few kinds matter here")]
 impl World {
     /// Injects the built-in fault of a step.
@@ -49,7 +52,12 @@ impl World {
             HasEffect::Now => self.faults.outcomes.record_effect(step),
             HasEffect::Later => {}
             HasEffect::Never => {
-                self.faults.outcomes.require(step, self.steps.no_effect(step));
+                let line = self.steps.no_effect(step);
+                if members.contains(&Situation::Down) && fault.takes_member_down() {
+                    self.faults.outcomes.require_because(step, &line, MEMBER_DOWN);
+                } else {
+                    self.faults.outcomes.require(step, line);
+                }
                 if fault.span().is_some() {
                     self.emit(None, Kind::Over { step, fault, why: OverBy::Nothing });
                 }

@@ -41,6 +41,9 @@ impl World {
         let was_primary = self.observers.oracle().is_primary(id);
         let shows = self.clock(id).read(self.now());
         self.emit_at(clock, id, Kind::Handled { member, was_primary, shows });
+        if member.is_primary() && !was_primary {
+            self.discount_ended_demotions(id);
+        }
     }
 
     /// A member's host is about to execute an output.

@@ -312,7 +312,7 @@ fn member_logs_use_virtual_time() {
 fn list_properties() {
     let table = stdout(&sim(&["properties"]));
     let rate_limit = "expiry rate limit (S10)\n    needs a clock that does not step back\n    \
-                      violated by etcd #9360, #9496, #9699, #11495; bug 15, 16, 47, 49\n";
+                      detects past reports and injected bugs: etcd #9360, #9496, #9699, #11495; bug 15, 16, 47, 49\n";
     assert!(table.contains(rate_limit), "{table}");
     let json = stdout(&sim(&["properties", "--json", "-"]));
     let json: serde_json::Value = serde_json::from_str(&json).expect("it is JSON");

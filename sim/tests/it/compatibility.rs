@@ -71,7 +71,7 @@ fn each_schema_keeps_its_keys_and_its_run() {
     use Verdict::{Clean, Safety, Vacuous};
     let verdicts = [
         Clean, Clean, Clean, Vacuous, Vacuous, Safety, Vacuous, Safety, Safety, Safety, Clean,
-        Clean,
+        Clean, Clean,
     ];
     assert_eq!(verdicts.len() as u64, SCHEMA);
     for (schema, verdict) in (1..).zip(verdicts) {
@@ -222,8 +222,12 @@ fn events_file_with_holds_renders() {
         (stored, &[("app-1", true), ("app-1", false)][..]),
         (&released, &overlap),
         (&current, &overlap[..3]),
+        (include_str!("../fixtures/events-4.jsonl"), &[("app-1", true)]),
     ] {
-        assert_eq!(parse(events.lines().next().unwrap())["schema"], "lessor-sim/events@3");
+        let has_flags =
+            events.contains("\"election\":true") || events.contains("\"deferred\":true");
+        let schema = format!("lessor-sim/events@{}", if has_flags { 4 } else { 3 });
+        assert_eq!(parse(events.lines().next().unwrap())["schema"], schema);
         assert_eq!(events_in(&picture(events)), events);
         let holds = events.lines().map(parse).filter(|it| it["k"] == "hold" && it["lock"] == "x");
         assert_eq!(

@@ -26,7 +26,7 @@ fn events(scenario: &Script) -> Vec<Value> {
 /// Validates an event log.
 fn validate(lines: &[Value]) -> Option<String> {
     let [header, events @ ..] = lines else { return Some("there is no header".to_owned()) };
-    if !(1..=3).any(|it| header["schema"] == format!("lessor-sim/events@{it}")) || header["n"] != 0
+    if !(1..=4).any(|it| header["schema"] == format!("lessor-sim/events@{it}")) || header["n"] != 0
     {
         return Some(format!("the header is {header}"));
     }

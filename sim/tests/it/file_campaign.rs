@@ -153,6 +153,7 @@ fn stored_campaigns_merge() {
         include_str!("../fixtures/campaign-3.json"),
         include_str!("../fixtures/campaign-4.json"),
         include_str!("../fixtures/campaign-5.json"),
+        include_str!("../fixtures/campaign-6.json"),
     ] {
         let here = Directory::with(&[("stored.json", stored)]);
         here.sim("merge stored.json --json merged.json", 1);
@@ -172,7 +173,7 @@ fn vacuous_only_if_a_step_never_takes_effect() {
             "schema = 6\nduration = '4s'\nstep = [{{ at = '2s', kill = {{ member = 1 }} }},\n{{ {step} }}]"
         );
         let printed = Directory::with(&[("a.toml", &text)]).sim("fuzz a.toml --seeds 10", code);
-        assert_eq!(printed.contains("took effect in 0 of 10"), code == 6, "{printed}");
+        assert_eq!(printed.contains("counted in 0 of 10"), code == 6, "{printed}");
         assert_eq!(printed.matches("took effect in 10 of 10").count(), 1, "{printed}");
     }
 }

@@ -14,6 +14,7 @@ mod custom_store;
 mod custom_tokio;
 mod events;
 mod evidence;
+mod explanations;
 mod failure_text;
 mod file_campaign;
 mod files;

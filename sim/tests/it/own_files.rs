@@ -167,7 +167,7 @@ fn file_is_vacuous_if_the_storage_is_never_written() {
 
 #[test]
 fn registered_parts_are_the_default_of_a_file() {
-    let runs_mine = |head| run(CORRECT, head, "").trace.to_string().contains("host mine");
+    let runs_mine = |head| run(CORRECT, head, "").trace.to_string().contains("the host \"mine\"");
     assert!(runs_mine("") && runs_mine("members = 1") && !runs_mine("host = 'driver'"));
     let testbed = Testbed::new().backend("mine", RedbBackend::with_storage);
     for (text, is_mine) in

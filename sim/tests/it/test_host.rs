@@ -31,6 +31,65 @@ fn correct_host_is_clean() {
     run::<Standby<CORRECT>>(100).unwrap();
 }
 
+/// Declares only grants, renews, revokes, the time to live, and perhaps claims.
+struct Serves<const CLAIMS: bool>(Alone<CORRECT>);
+
+impl<const CLAIMS: bool> Host for Serves<CLAIMS> {
+    fn guarantees() -> Guarantees {
+        use RequestKind::{Grant, Renew, Revoke, TimeToLive};
+        let is_served = |kind: &RequestKind| {
+            [Grant, Renew, Revoke, TimeToLive].contains(kind)
+                || CLAIMS && *kind == RequestKind::Claim
+        };
+        Alone::<CORRECT>::guarantees()
+            .without_requests(RequestKind::ALL.into_iter().filter(|it| !is_served(it)))
+    }
+
+    fn start(now: Instant, config: &Config, directory: &Path) -> Result<Self, HostError> {
+        Alone::start(now, config, directory).map(Self)
+    }
+
+    fn turn(&mut self, now: Instant, calls: Vec<Call>) -> Result<(), HostError> {
+        self.0.turn(now, calls)
+    }
+
+    fn deadline(&self) -> Option<Instant> {
+        self.0.deadline()
+    }
+}
+
+#[test]
+fn only_a_host_with_claims_needs_their_properties() {
+    run::<Serves<false>>(100).unwrap();
+    let is_hidden = |testbed: Testbed| {
+        let idle = Script::from_toml("x", "schema = 13\nduration = '1s'").unwrap();
+        testbed.replay(&idle).hidden.contains("S40")
+    };
+    assert!(is_hidden(testbed::<Serves<false>>()) && !is_hidden(testbed::<Serves<true>>()));
+}
+
+#[test]
+fn panic_has_its_place() {
+    struct Panics;
+
+    impl Host for Panics {
+        fn start(_: Instant, _: &Config, _: &Path) -> Result<Self, HostError> {
+            Ok(Self)
+        }
+
+        fn turn(&mut self, _: Instant, _: Vec<Call>) -> Result<(), HostError> {
+            panic!("no turn")
+        }
+
+        fn deadline(&self) -> Option<Instant> {
+            None
+        }
+    }
+
+    let finding = run::<Panics>(1).unwrap_err().to_string();
+    assert!(finding.contains("panicked at ") && finding.contains("test_host.rs:"), "{finding}");
+}
+
 fn busy<H: Host + 'static>() -> Testbed {
     testbed::<H>().with_fault::<Busy>("busy").with_checker(Punctuality::new)
 }

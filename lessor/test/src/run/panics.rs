@@ -1,10 +1,10 @@
 //! Turns a panic of the host into an error that names its place.
 
 use std::cell::RefCell;
-use std::panic;
+use std::panic::{self, AssertUnwindSafe};
 use std::sync::Once;
 
-use crate::{HostError, caught};
+use crate::HostError;
 
 thread_local! {
     /// `Some` while the host runs on this thread, with the place of its last panic.
@@ -28,7 +28,11 @@ pub(super) fn caught_quietly<T>(
         }));
     });
     let outer = PLACE.replace(Some(String::new()));
-    let result = caught(work);
+    let result = panic::catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| {
+        let text =
+            panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied());
+        Err(format!("panicked: {}", text.unwrap_or("no message")).into())
+    });
     let place = PLACE.replace(outer).unwrap_or_default();
     result.map_err(|error| format!("{error}{place}").into())
 }

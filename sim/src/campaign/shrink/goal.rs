@@ -32,7 +32,8 @@ impl<'a> Goal<'a> {
         fingerprint: &'a str,
         cancelled: &Arc<AtomicBool>,
     ) -> Self {
-        Self { testbed, fingerprint, original: replay(testbed, scenario, cancelled) }
+        let options = Options { give_up: Some(cancelled.clone()), ..Options::default() };
+        Self { testbed, fingerprint, original: testbed.run(scenario, Job::Verdict(&options)) }
     }
 
     /// The scenario with the times of its run, so that the others stay in place when a step is removed.
@@ -59,7 +60,8 @@ impl<'a> Goal<'a> {
     ) -> bool {
         let Some(miss) = self.miss() else { return false };
         let meets = |variant: Script| {
-            replay(self.testbed, &variant, cancelled).trace.fulfilment.met.contains(&miss.id)
+            let report = replay(self.testbed, &variant, cancelled);
+            report.is_some_and(|it| it.trace.fulfilment.met.contains(&miss.id))
         };
         match control {
             Control::NoFaults => {
@@ -107,7 +109,7 @@ impl<'a> Goal<'a> {
         if testbed.validate(candidate).is_err() {
             return false;
         }
-        let report = replay(testbed, candidate, cancelled);
+        let Some(report) = replay(testbed, candidate, cancelled) else { return false };
         let keeps_question = |first: &Miss| {
             let Fulfilment { missed, effective, .. } = &report.trace.fulfilment;
             let mut positions = candidate.steps.iter().filter_map(|step| step.position);
@@ -116,6 +118,7 @@ impl<'a> Goal<'a> {
                 && missed.iter().any(|it| {
                     it.id == first.id
                         && it.has_subject >= first.has_subject
+                        && it.course == first.course
                         && it.service.is_as_good_as(first.service)
                         && it.contenders.is_superset(&first.contenders)
                 })
@@ -131,7 +134,8 @@ impl<'a> Goal<'a> {
     }
 }
 
-fn replay(testbed: &Testbed, scenario: &Script, cancelled: &Arc<AtomicBool>) -> Report {
+/// Returns `None` if the candidate hangs, which is another failure than the one that is shrunk.
+fn replay(testbed: &Testbed, scenario: &Script, cancelled: &Arc<AtomicBool>) -> Option<Report> {
     let options = Options { give_up: Some(cancelled.clone()), ..Options::default() };
-    testbed.run(scenario, Job::Verdict(&options))
+    testbed.try_job(scenario, Job::Verdict(&options)).ok()
 }

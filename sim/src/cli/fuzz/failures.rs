@@ -39,7 +39,8 @@ impl<'a> Failures<'a> {
         Self { tool, file, state: Mutex::default() }
     }
 
-    /// Saves the first few failures of each kind, and returns a message for the very first.
+    /// Saves the first few failures of each kind, and returns a message for the very first. A missed expectation gets
+    /// none, because it is an answer, which the summary gives.
     pub(super) fn add(&self, outcome: &Outcome, scenario: &Script) -> Option<String> {
         let Outcome { seed, fingerprint, .. } = outcome;
         if fingerprint.is_empty() {
@@ -53,7 +54,7 @@ impl<'a> Failures<'a> {
         if number <= kept(fingerprint) {
             self.save(outcome);
         }
-        (number == 1).then(|| {
+        (number == 1 && fingerprint != EXPECTATION).then(|| {
             format!(
                 "{}: {}seed {seed}: {}\n  reproduce with: {} replay {}\n  saved in: {}\n  timeline: {}",
                 Heading::new(self.tool, verdict_of(outcome), [fingerprint]).word,
@@ -81,6 +82,7 @@ impl<'a> Failures<'a> {
             let run = |job| self.tool.testbed.run(scenario, job);
             let first = run(Job::Plain);
             keep(
+                self.tool,
                 &self.path(outcome),
                 scenario,
                 &run(Job::Focus(&first)),
@@ -109,15 +111,22 @@ impl<'a> Failures<'a> {
         let mut text = String::new();
         for (fingerprint, outcomes) in tally.failures() {
             let first = outcomes[0];
-            let seeds =
-                Vec::from_iter(outcomes.iter().take(8).map(|it| it.seed.to_string())).join(", ");
+            let seeds = BTreeSet::from_iter(outcomes.iter().map(|it| it.seed));
+            let seeds = Vec::from_iter(seeds.iter().take(8).map(u64::to_string)).join(", ");
             let more = if outcomes.len() > 8 { ", …" } else { "" };
             let all = count(outcomes.len(), "seed", "seeds");
             let headline = match fingerprint {
                 EXPECTATION => MISSED.to_owned(),
                 _ => tool.headline(verdict_of(first), fingerprint),
             };
-            let _ = writeln!(text, "{headline} in {all}: {seeds}{more}");
+            let _ = match outcomes.len() {
+                1 => writeln!(text, "{headline} in {all} ({seeds}):"),
+                _ => writeln!(
+                    text,
+                    "{headline} in {all} ({seeds}{more}); the shortest run is that of seed {}:",
+                    first.seed
+                ),
+            };
             text += &self.explain(first);
             let timeline = self.directory(first).join(TIMELINE);
             let _ =
@@ -197,12 +206,18 @@ pub(crate) fn place(directory: &Path, name: &str, scenario: &Script) -> PathBuf 
 
 /// Writes a failed run's scenario to `path`, and beside it the trace of `report` and the timeline of `explained`.
 /// Returns whether that succeeded.
-pub(crate) fn keep(path: &Path, scenario: &Script, report: &Report, explained: &Report) -> bool {
+pub(crate) fn keep(
+    tool: &Tool,
+    path: &Path,
+    scenario: &Script,
+    report: &Report,
+    explained: &Report,
+) -> bool {
     let directory = path.parent().expect("it names a file");
     let files = [
         (path.to_owned(), scenario.to_toml()),
         (directory.join("trace.txt"), report.trace.to_string()),
-        (directory.join(TIMELINE), timeline(explained, &[])),
+        (directory.join(TIMELINE), timeline(explained, &[tool.replay_field(&quote_path(path))])),
     ];
     let written = files.iter().try_for_each(|(path, text)| file::replace(path, text.as_bytes()));
     if let Err(error) = &written {

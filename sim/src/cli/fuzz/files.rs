@@ -126,7 +126,9 @@ pub(crate) fn show(
     let code = json.write_json(code, &serde_json::to_value(campaign).expect("its keys are text"));
     if prints {
         let ending = ending(tool, campaign.verdict(), &total, &campaign.asked());
-        print(&format!("{described}{text}{}{ending}", skipped(campaign)));
+        let ending = format!("{}{}\n", ending.trim_end(), missed(campaign));
+        let gap = if described.is_empty() { "" } else { "\n" };
+        print(&format!("{text}{gap}{described}{}{ending}", skipped(campaign)));
     }
     code
 }
@@ -150,6 +152,14 @@ fn render(tool: &Tool, campaign: &FileCampaign, failures: &[Failures<'_>], path:
         "<details><summary>Coverage of the engine</summary>\n{statistics}</details>"
     );
     page::render(tool, campaign.verdict(), &total, &campaign.asked(), &sections)
+}
+
+/// A clause that names the expectation that was missed most often, if the campaign has one file.
+fn missed(campaign: &FileCampaign) -> String {
+    let [file] = &campaign.files[..] else { return String::new() };
+    let missed = file.expectations.iter().filter(|it| !it.missed.is_empty());
+    let most = missed.rev().max_by_key(|it| it.missed.len());
+    most.map(|it| format!("; {} was missed in {}", it.text, it.missed.len())).unwrap_or_default()
 }
 
 /// Says why some seeds have not asked the file's question.

@@ -80,6 +80,7 @@ pub(in crate::generate) fn single_requests(
                     client: client(draw),
                     expected: None,
                     timeout: None,
+                    until: None,
                 };
                 steps.push(step(end, action));
             }
@@ -93,6 +94,7 @@ pub(in crate::generate) fn single_requests(
                 client: client(draw),
                 expected: None,
                 timeout: None,
+                until: None,
             };
             steps.push(step(at + Duration::from_millis(time * 3), action));
         }
@@ -106,8 +108,14 @@ pub(in crate::generate) fn without_ids(draw: &mut Draw, until: Duration) -> Vec<
     let grant = |draw: &mut Draw| {
         let request = Request::Grant { id: None, ttl: ttl(draw) };
         let client = Some("dot".to_owned());
-        let action =
-            Instruction::Request { request, member: None, client, expected: None, timeout: None };
+        let action = Instruction::Request {
+            request,
+            member: None,
+            client,
+            expected: None,
+            timeout: None,
+            until: None,
+        };
         step(draw.moment(until), action)
     };
     (0..count).map(|_| grant(draw)).collect()

@@ -18,6 +18,7 @@ use crate::host::task::spawn;
 use crate::host::{Shared, lock, panics};
 use crate::judge::RecipeEvent;
 use crate::judge::Topic;
+use crate::model::queue::Queue;
 use crate::scenario::client_fault::ClientWindow;
 
 #[derive(Clone)]
@@ -314,11 +315,12 @@ impl ExecutorPlatform for Process {
                     self.announce(&RecipeEvent::Queued(scope.id));
                 }
             }
-            Milestone::Acquired(name, token) => {
+            Milestone::Acquired { name, is_election, token } => {
+                let queue = Queue { is_election, name: name.clone() };
                 let lease = scope.and_then(|scope| scope.lease);
                 self.shared.update(|world| {
                     world.client_acquires(self.client, name, token, lease);
-                    world.client_gets_guard(self.client, name, token);
+                    world.client_gets_guard(self.client, &queue, token);
                 });
             }
             Milestone::Checked => {

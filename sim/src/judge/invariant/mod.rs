@@ -44,7 +44,7 @@ mod storage;
 pub(crate) use self::client::ttl_guarantee::guaranteed_part;
 pub(crate) use self::cluster::{entry_bytes, message_bytes};
 pub(crate) use self::driver::exit::{Exit, SPURIOUS_EXIT, unrecoverable};
-pub(crate) use self::history::HISTORY_PROPERTIES;
+pub(crate) use self::history::{CLAIM_PROPERTIES, HISTORY_PROPERTIES};
 pub(crate) use self::replication::agreement::check_barrier;
 
 /// A checker of one or more properties of the catalogue. For a new property, implement [`Checker`](super::Checker).

@@ -148,6 +148,7 @@ impl MemberRecording {
 }
 
 /// Whether the file is complete and replays exactly.
+#[cfg(test)]
 pub(crate) fn is_whole_recording(file: &[u8]) -> bool {
     let mut found = Summary::default();
     replay_file(file, &mut found).is_ok() && found.inputs > 0

@@ -167,6 +167,9 @@ pub(super) enum Body<'a> {
         index: u64,
         /// Whether it replaces the whole store.
         reset: bool,
+        /// Whether the store writes it later, because the log has made it durable.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        deferred: bool,
         put: Vec<Number>,
         del: Vec<Number>,
         /// Items that are attached, detached or deleted, each as `lease key`, `- key`.
@@ -293,6 +296,8 @@ pub(super) enum Body<'a> {
     Hold {
         by: &'a str,
         lock: &'a str,
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        election: bool,
         token: u64,
         held: bool,
     },

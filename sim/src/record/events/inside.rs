@@ -9,10 +9,10 @@ use lessor::{
 
 use super::form::{Body, Number};
 use super::leases::{self, KnownLease};
-use super::{At, EventLog, Received, form_of, id_of, nanos, numbers};
+use super::{At, EventLog, Received, SCHEMA_WITH_FLAGS, form_of, id_of, nanos, numbers};
 use crate::judge::{Disturbance, Subject, Topic};
 use crate::model::clock::Clock;
-use crate::model::text;
+use crate::model::{is_deferrable, text};
 use crate::record::tag::Tag;
 
 /// Up to this many leases are all compared after each input. Of more, only those that the input names are.
@@ -408,7 +408,12 @@ impl EventLog {
         let after = transaction.after.0;
         let index = transaction.applied.0;
         let reset = transaction.reset;
-        let n = self.push(at, cause, Body::Commit { tx, after, index, reset, put, del, items });
+        let deferred = self.defers_commits && is_deferrable(transaction);
+        if deferred {
+            self.schema = SCHEMA_WITH_FLAGS;
+        }
+        let body = Body::Commit { tx, after, index, reset, deferred, put, del, items };
+        let n = self.push(at, cause, body);
         let inside = self.of(member);
         inside.commit = Some(n);
         inside.writing.begins(tx, Some(n), transaction.applied);

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use lessor::{Item, LogIndex};
 
+use crate::model::queue::Queue;
+
 #[derive(Default)]
 pub(crate) struct Locks {
     /// The client that last acquired each lock, with its token unless it has released the lock.
@@ -11,7 +13,7 @@ pub(crate) struct Locks {
     /// Every client that has acquired each lock.
     acquirers: BTreeMap<Item, BTreeSet<usize>>,
     /// The guards that clients have, by lock and token. A client that has not learnt of its loss still has one.
-    guards: BTreeMap<(Item, LogIndex), usize>,
+    guards: BTreeMap<(Queue, LogIndex), usize>,
     /// The waiting clients with their locks, oldest wait first.
     waits: Vec<(usize, Item)>,
 }
@@ -56,7 +58,7 @@ impl Locks {
         self.holders.values_mut().filter(|it| it.0 == client).for_each(|it| it.1 = None);
     }
 
-    pub(super) fn add_guard(&mut self, client: usize, lock: &Item, token: LogIndex) {
+    pub(super) fn add_guard(&mut self, client: usize, lock: &Queue, token: LogIndex) {
         self.guards.insert((lock.clone(), token), client);
     }
 
@@ -65,8 +67,8 @@ impl Locks {
         &mut self,
         client: usize,
         token: Option<LogIndex>,
-    ) -> Vec<(Item, LogIndex)> {
-        let is_taken = |(_, own): &(Item, LogIndex), of: &mut usize| {
+    ) -> Vec<(Queue, LogIndex)> {
+        let is_taken = |(_, own): &(Queue, LogIndex), of: &mut usize| {
             *of == client && token.is_none_or(|token| token == *own)
         };
         self.guards.extract_if(.., is_taken).map(|(guard, _)| guard).collect()
@@ -74,7 +76,7 @@ impl Locks {
 
     /// Whether a client believes that it holds a lock.
     pub(super) fn has_guard(&self, client: usize, lock: &Item) -> bool {
-        self.guards.iter().any(|((name, _), of)| *of == client && name == lock)
+        self.guards.iter().any(|((queue, _), of)| *of == client && queue.name == *lock)
     }
 
     pub(super) fn was_acquired(&self, lock: &Item) -> bool {

@@ -8,6 +8,7 @@ use super::client::Client;
 use super::locks::Wait;
 use super::{Severity, UNRENEWED_LEASE, Warning};
 use crate::judge::{Finding, Subject, Topic};
+use crate::model::queue::Queue;
 use crate::record::tag::Tag;
 use crate::record::trace::Line;
 use crate::scenario::FaultKind;
@@ -59,7 +60,7 @@ impl World {
     }
 
     /// Records that a client has got the guard of a lock or a leadership.
-    pub(crate) fn client_gets_guard(&mut self, client: usize, lock: &Item, token: LogIndex) {
+    pub(crate) fn client_gets_guard(&mut self, client: usize, lock: &Queue, token: LogIndex) {
         // A process that is killed within a poll runs on until it yields.
         if self.clients[client].is_up() {
             self.clients.locks.add_guard(client, lock, token);
@@ -76,7 +77,7 @@ impl World {
         }
     }
 
-    fn note_hold(&mut self, client: usize, lock: &Item, token: LogIndex, held: bool) {
+    fn note_hold(&mut self, client: usize, lock: &Queue, token: LogIndex, held: bool) {
         if !self.has_ended()
             && let Some(events) = self.observers.events_mut()
         {

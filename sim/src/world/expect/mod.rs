@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use lessor::{Request, RequestError, Response};
 
+use self::changes::Watched;
 use super::World;
 use super::injectors::LOCKS_NEED_HANDLE;
 use super::parts::calls::Caller;
@@ -18,6 +19,7 @@ use crate::record::fulfilment::{Actual, Miss, Service};
 use crate::scenario::variables::Selector;
 use crate::scenario::{AnswerKind, Condition, LockHolders, Need, ScriptExpect};
 
+mod changes;
 mod relevance;
 mod state;
 mod timing;
@@ -223,10 +225,16 @@ impl World {
     fn miss(&mut self, number: usize, at: Duration, actual: Actual, found: String) {
         let expect = &self.expectations[number].expect;
         let mut lease = expect.condition.lease();
-        let subjects = match &expect.condition {
+        let mut subjects = match &expect.condition {
             Condition::Holder(item, _) | Condition::Key(item, _) => vec![Subject::item(item)],
-            Condition::Lock(lock, _) => vec![Subject::item(lock), Subject::Topic(Topic::Expiry)],
-            Condition::Primary | Condition::OtherPrimary => vec![Subject::Topic(Topic::Role)],
+            Condition::Lock(lock, _) => vec![
+                Subject::item(lock),
+                Subject::Topic(Topic::Expiry),
+                Subject::Changes(Topic::Acquire),
+            ],
+            Condition::Primary | Condition::OtherPrimary => {
+                vec![Subject::Topic(Topic::Role), Subject::Changes(Topic::Leadership)]
+            }
             Condition::Lapsed(_) => {
                 if actual == Actual::Amount(Ordering::Greater) {
                     self.observers.blame_lapse();
@@ -241,11 +249,15 @@ impl World {
                 let topics = [Topic::Entry, Topic::Expiry].map(Subject::Topic);
                 topics.into_iter().chain(example.map(|(id, _)| Subject::Lease(*id))).collect()
             }
-            Condition::Expired { .. } => vec![Subject::Topic(Topic::Expiry)],
-            Condition::Present(..) | Condition::Items(..) | Condition::Remaining { .. } => {
-                Vec::new()
+            Condition::Expired { .. } => {
+                vec![Subject::Topic(Topic::Expiry), Subject::Changes(Topic::Expiry)]
             }
+            Condition::Remaining { .. } => vec![Subject::Changes(Topic::Deadline)],
+            Condition::Present(..) | Condition::Items(..) => Vec::new(),
         };
+        let (changes, course) =
+            self.changes(&Watched::of_condition(&expect.condition), expect.member);
+        subjects.extend(changes);
         let expected = wording::wanted(expect);
         let service = self.service();
         let contenders = if let Condition::Lock(lock, LockHolders::Any | LockHolders::Only(_)) =
@@ -266,6 +278,7 @@ impl World {
             service,
             contenders,
             has_subject: self.missing_subject(number).is_none(),
+            course,
         };
         let hint = self.hint_at_expiry(expect);
         self.record_miss(miss, hint, subjects);
@@ -275,6 +288,8 @@ impl World {
     pub(super) fn check_answer(&mut self, step: usize) {
         let Some((id, expected, answer)) = self.steps.take_answer(step) else { return };
         self.expectations.answered_at = Some(self.now());
+        let retried = self.steps.retried(self.now(), step);
+        self.observers.fulfilment_mut().retried.extend(retried.map(|it| (id, it)));
         if expected.is_met_by(answer) {
             // The file may state that no member serves the request.
             if self.faults.outcomes.get(step).is_some() {
@@ -284,6 +299,8 @@ impl World {
             return;
         }
         let request = self.steps.request(step);
+        let (mut subjects, course) = self.changes(&Watched::of_request(&request), None);
+        subjects.push(Subject::Topic(Topic::Response));
         let which = if expected.is_negated { "another answer than" } else { "the answer" };
         let miss = Miss {
             id,
@@ -296,8 +313,9 @@ impl World {
             service: self.service(),
             contenders: BTreeSet::new(),
             has_subject: request.lease().is_some_and(|id| self.observers.oracle().was_granted(id)),
+            course,
         };
-        self.record_miss(miss, None, vec![Subject::Topic(Topic::Response)]);
+        self.record_miss(miss, retried.map(|it| format!("; {it}")), subjects);
     }
 
     /// Checks the expected numbers of expired leases per interval.
@@ -322,7 +340,8 @@ impl World {
             let count = u32::try_from(count).unwrap_or(u32::MAX);
             if let Some(actual) = out_of_bounds(count, at_least, at_most) {
                 let found = format!(
-                    "{count} leases expired from {} to {}",
+                    "{} expired from {} to {}",
+                    text::leases(count as usize),
                     text::span(start),
                     text::span(end)
                 );

@@ -53,6 +53,17 @@ impl World {
         self.expectations.exercised.extend(steps);
     }
 
+    /// Names a lease or an item of an expectation, if a fault was over before the first request for it.
+    fn subject_after(&self, step: usize) -> Option<String> {
+        let end = self.scenario.steps[step].length().and(self.over_at(step))?;
+        let is_later = |it: &usize| self.live_period(*it).is_some_and(|live| end < live.start);
+        (0..self.expectations.all().len()).filter(is_later).find_map(|number| {
+            let condition = &self.expectations[number].expect.condition;
+            let item = condition.items().first().map(|item| format!("the item {item}"));
+            condition.lease().map(|id| format!("lease {id}")).or(item)
+        })
+    }
+
     /// When the subject of an expectation has been live. A lease or an item is so from its first request on, even after
     /// its end, because a fault must not bring it back.
     fn live_period(&self, number: usize) -> Option<Range<Duration>> {
@@ -142,9 +153,17 @@ impl World {
             return;
         }
         for step in unseen {
-            let is_early = self.scenario.steps[step].is_early;
-            let early = "it came before all clients were running; leave out its `at`";
-            self.discount(step, if is_early { early } else { UNEXERCISED });
+            let why = if self.scenario.steps[step].is_early {
+                "it came before all clients were running; leave out its `at`".to_owned()
+            } else if let Some(subject) = self.subject_after(step) {
+                format!(
+                    "it ended before {subject} existed; to ask whether a request succeeds after it, \
+                     give that request `answer = \"ok\"`, or else move the fault after the request"
+                )
+            } else {
+                UNEXERCISED.to_owned()
+            };
+            self.discount(step, &why);
         }
     }
 
@@ -171,6 +190,20 @@ impl World {
             step,
             &format!("its member was {role} already; name another, or state its `answer`"),
         );
+    }
+
+    /// Discounts the demotions with a `for` whose member its own log has promoted again.
+    pub(in crate::world) fn discount_ended_demotions(&mut self, promoted: MemberId) {
+        for (step, lasted) in self.steps.end_demotions(self.run.now(), promoted) {
+            if self.allows_faults() && self.scenario.steps[step].position.is_some() {
+                let why = format!(
+                    "its member was elected and promoted again after about {} s; only a standalone \
+                     member stays demoted, so set `log.name = \"local\"`",
+                    lasted.as_secs_f64().round()
+                );
+                self.discount(step, &why);
+            }
+        }
     }
 
     fn discount(&mut self, step: usize, why: &str) {

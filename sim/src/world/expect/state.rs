@@ -9,7 +9,7 @@ use lessor::{Instant, Item, LeaseId, MemberId};
 
 use crate::model::State;
 use crate::record::fulfilment::{Actual, Share};
-use crate::scenario::{Condition, LockHolders};
+use crate::scenario::{Condition, LockHolders, PartName};
 use crate::world::World;
 use crate::world::parts::calls::Caller;
 use crate::world::parts::expectations::Availability;
@@ -81,8 +81,12 @@ impl World {
     pub(super) fn has_key(&self, key: &Item, member: Option<MemberId>) -> bool {
         let table =
             member.or(self.default_member()).and_then(|it| self.expectations.host_keys.get(&it));
+        let state = self.store_of(member);
+        // The table has only the keys under leases, because no snapshot carries the others.
+        let is_detached = state.is_some_and(|state| state.detached.contains(key));
         table.is_some_and(|keys| keys.contains(key))
-            || self.store_of(member).is_some_and(|state| state.host.has(key))
+            || is_detached && self.scenario.store == PartName::REDB_KEYS
+            || state.is_some_and(|state| state.host.has(key))
     }
 
     /// The keys of the host's table that expectations name.

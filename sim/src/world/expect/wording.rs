@@ -32,7 +32,10 @@ impl World {
                 format!("the key {key} is {}", presence(self.has_key(key, member)))
             }
             Condition::Leases(_) => {
-                format!("there are {} leases", state.map_or(0, |state| state.leases.len()))
+                format!(
+                    "the cluster has {}",
+                    text::leases(state.map_or(0, |state| state.leases.len()))
+                )
             }
             Condition::Primary | Condition::OtherPrimary => {
                 format!("{} is primary", one_or_no("member", self.acting_primary()))
@@ -47,7 +50,10 @@ impl World {
                     return "no client has lapsed".to_owned();
                 };
                 let name = match client {
-                    Renewer::Herd(_) => self.client_of(lease).unwrap_or_default(),
+                    Renewer::Herd(_) => {
+                        let herd = self.scenario.herd_of(lease).map_or("", |herd| &herd.name);
+                        format!("the holder of lease {lease} in {herd}")
+                    }
                     Renewer::Client(client) => self.clients.name(client).to_owned(),
                 };
                 let lapsed = clients(self.guarantees().lapsed_clients());
@@ -61,7 +67,7 @@ impl World {
                     ""
                 };
                 format!(
-                    "{lapsed} could not renew in time, first {name} at {}{hint}",
+                    "{lapsed} could not renew in time; the first was {name}, at {}{hint}",
                     text::moment(at)
                 )
             }
@@ -106,7 +112,7 @@ pub(super) fn wanted(ScriptExpect { condition, member, .. }: &ScriptExpect) -> S
             format!("{} to hold {item}", one_or_no("lease", *holder))
         }
         Condition::Key(key, present) => format!("the key {key} to be {}", presence(*present)),
-        Condition::Leases(count) => format!("{count} leases"),
+        Condition::Leases(count) => text::leases(*count),
         Condition::Primary => format!("{} to be primary", one_or_no("member", *member)),
         Condition::OtherPrimary => member
             .map_or("a primary".to_owned(), |old| format!("a primary other than member {old}")),

@@ -8,10 +8,11 @@ use lessor::{LeaseId, LogIndex, MemberId, Request, RequestError, Response};
 use super::calls::Origin;
 use crate::env::lessee::{self, Whom};
 use crate::env::rotation::Rotation;
+use crate::record::fulfilment::Retried;
 use crate::scenario::operation::Operation;
 use crate::scenario::variables::Variables;
 use crate::scenario::{
-    AnswerKind, ExpectId, ExpectedAnswer, Fault, Injection, Instruction, Script, ScriptStep,
+    AnswerKind, ExpectId, ExpectedAnswer, Fault, Injection, Instruction, Script, ScriptStep, Until,
 };
 
 pub(crate) struct Steps {
@@ -29,12 +30,14 @@ pub(crate) struct Steps {
     unchecked: BTreeSet<usize>,
     /// The requests that are retried until they are served.
     retries: BTreeMap<usize, Retry>,
-    /// Whether the scenario's requests are retried without a `timeout`, and until they have their `answer`.
+    /// Whether the scenario's requests are retried without a `timeout`.
     retries_by_default: bool,
     /// When the requests got their final responses, and the downtimes end.
     ends: BTreeMap<usize, Duration>,
     /// The entries that are known to be those of a step's request.
     owned: BTreeSet<LogIndex>,
+    /// The demotions with a `for` that are in effect, each with its member and its start.
+    demotions: Vec<(usize, MemberId, Duration)>,
 }
 
 struct Retry {
@@ -44,6 +47,9 @@ struct Retry {
     timeouts: u32,
     /// Whether an earlier attempt may have been applied.
     is_in_doubt: bool,
+    began: Duration,
+    /// The answer to the first attempt, and the number of attempts that have one.
+    attempts: Option<(AnswerKind, u32)>,
 }
 
 /// What a step does.
@@ -72,6 +78,7 @@ impl Steps {
             retries_by_default: scenario.retries,
             ends: BTreeMap::new(),
             owned: BTreeSet::new(),
+            demotions: Vec::new(),
         }
     }
 
@@ -139,17 +146,25 @@ impl Steps {
             Instruction::Fault(fault) => Task::Fault(fault.clone()),
             Instruction::Operation(operation) => Task::Operation(operation.clone()),
             Instruction::Inject(injection) => Task::Inject(injection.clone()),
-            Instruction::Request { member, timeout, expected, .. } => {
+            Instruction::Request { request, member, timeout, until, .. } => {
+                if *request == Request::Promote {
+                    self.demotions.clear();
+                }
                 self.answers.insert(step, AnswerKind::None);
                 let is_persistent =
                     self.retries_by_default && step < self.original && member.is_none();
-                if expected.is_some_and(|it| it.kind == AnswerKind::None) && timeout.is_none() {
+                if *until == Some(Until::Kind(AnswerKind::None)) {
                     self.ends.insert(step, now);
                 } else if let Some(timeout) = timeout.or(is_persistent.then_some(default_timeout)) {
-                    let target = member.map_or(Whom::Leader, Whom::Member);
-                    let rotation = Rotation::default();
-                    let retry =
-                        Retry { target, rotation, timeout, timeouts: 0, is_in_doubt: false };
+                    let retry = Retry {
+                        target: member.map_or(Whom::Leader, Whom::Member),
+                        rotation: Rotation::default(),
+                        timeout,
+                        timeouts: 0,
+                        is_in_doubt: false,
+                        began: now,
+                        attempts: None,
+                    };
                     self.retries.insert(step, retry);
                 }
                 Task::Request(*member)
@@ -179,7 +194,7 @@ impl Steps {
         self.retries.contains_key(&step)
     }
 
-    /// Whether the run is vacuous unless the step's request gets a final response, or the one that it expects.
+    /// Whether the run is vacuous unless the step's request gets a final response, or that of its `until`.
     pub(crate) fn must_be_served(&self, step: usize) -> bool {
         self.retries_by_default && step < self.original && self.is_retried(step)
     }
@@ -212,6 +227,21 @@ impl Steps {
     /// How long after its demotion a step promotes the member again.
     pub(crate) fn time_demoted(&self, step: usize) -> Option<Duration> {
         self.all[step].downtime.map(|span| span.0)
+    }
+
+    pub(crate) fn begin_demotion(&mut self, now: Duration, step: usize, member: MemberId) {
+        self.demotions.push((step, member, now));
+    }
+
+    /// Returns the demotions that the promotion of a member has cut short, each with how long it has lasted. Those of
+    /// other members have ended in a handover.
+    pub(crate) fn end_demotions(
+        &mut self,
+        now: Duration,
+        promoted: MemberId,
+    ) -> Vec<(usize, Duration)> {
+        let own = self.demotions.drain(..).filter(|(_, member, _)| *member == promoted);
+        own.map(|(step, _, began)| (step, now - began)).collect()
     }
 
     /// The recipient of the step's next retry.
@@ -253,9 +283,9 @@ impl Steps {
         self.record_answer(step, AnswerKind::Unknown)
     }
 
-    /// Whether a step that is meant to succeed has the answer that its retry would get, had an earlier attempt been applied.
+    /// Whether a step has the answer that its retry would get, had an earlier attempt been applied.
     fn may_follow_own_success(&self, step: usize, answer: AnswerKind) -> bool {
-        let Instruction::Request { request, expected, .. } = &self.all[step].action else {
+        let Instruction::Request { request, until, .. } = &self.all[step].action else {
             no_request()
         };
         let is_repeat = matches!(
@@ -264,18 +294,28 @@ impl Steps {
                 | (Request::Revoke { .. }, AnswerKind::NotFound)
         );
         is_repeat
-            && expected.is_none_or(|it| it.kind == AnswerKind::Ok)
+            && *until != Some(Until::Kind(answer))
             && self.retries.get(&step).is_some_and(|retry| retry.is_in_doubt)
     }
 
-    /// Returns false if the step stops at this answer, because it expects it.
+    /// Returns false if the step's `until` stops it at this answer.
     fn record_answer(&mut self, step: usize, answer: AnswerKind) -> bool {
-        let Instruction::Request { expected, .. } = &self.all[step].action else { no_request() };
-        if let Some(retry) = self.retries.get_mut(&step).filter(|_| self.retries_by_default) {
-            retry.is_in_doubt |= answer == AnswerKind::Unknown;
+        let Instruction::Request { until, .. } = self.all[step].action else { no_request() };
+        if let Some(retry) = self.retries.get_mut(&step) {
+            retry.is_in_doubt |= self.retries_by_default && answer == AnswerKind::Unknown;
+            retry.attempts.get_or_insert((answer, 0)).1 += 1;
         }
         self.answers.insert(step, answer);
-        !self.retries_by_default || expected.is_none_or(|it| it.kind != answer)
+        until != Some(Until::Any) && until != Some(Until::Kind(answer))
+    }
+
+    /// How a step has got its answer, if its first attempt had another one.
+    pub(crate) fn retried(&self, now: Duration, step: usize) -> Option<Retried> {
+        let retry = self.retries.get(&step)?;
+        let (first, attempts) = retry.attempts?;
+        let line = self.all[step].line;
+        let retried = Retried { line, first, attempts, took: now - retry.began };
+        (first != self.answers[&step]).then_some(retried)
     }
 
     /// The steps whose expected answers are still to be checked.

@@ -229,5 +229,5 @@ fn process_per_seed_counts_each_step() {
     let steps = "step = [{ at = '3s', restart = { member = 3 } }, { at = '1s..5s', kill = { member = 2 } }]";
     let test = writer(directory.path()).process_per_seed().seeds(0..6);
     let failure = test.script(script(&format!("{OLD}{steps}"))).try_run().unwrap_err();
-    assert!(failure.to_string().contains("member = 3 } took effect in 0 of 6"), "{failure}");
+    assert!(failure.to_string().contains("member = 3 } counted in 0 of 6"), "{failure}");
 }

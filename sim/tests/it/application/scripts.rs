@@ -52,11 +52,11 @@ fn vacuous_file_fails() {
     }
     let directory = tempfile::tempdir().unwrap();
     let idle = "step = [{ at = '3s', client = { action = 'partition', lasts = '1h' } }]";
-    assert_prints_with(&[("LESSOR_SIM_SEEDS", "2..3")], &["took effect in 0 of 1"], || {
+    assert_prints_with(&[("LESSOR_SIM_SEEDS", "2..3")], &["counted in 0 of 1"], || {
         standby(directory.path(), true).script(script(idle)).run();
     });
     let failure = standby(directory.path(), true).script(script(idle)).try_run().unwrap_err();
-    assert!(failure.to_string().contains("took effect in 0 of 3"), "{failure}");
+    assert!(failure.to_string().contains("counted in 0 of 3"), "{failure}");
     let question = format!("{idle}\nexpect = [{{ at = '4s', primary = 'any' }}]");
     for (body, passes) in [(&*question, false), (idle, true), (TAKEOVER, true)] {
         std::fs::write(directory.path().join("a.toml"), format!("{HEAD}{body}")).unwrap();
@@ -188,7 +188,7 @@ fn run_application(uses_all: bool, step: &str) -> (bool, Vec<String>) {
         .regressions(directory.path())
         .try_run();
     assert!(
-        result.as_ref().err().is_none_or(|it| it.to_string().contains("no effect: ")),
+        result.as_ref().err().is_none_or(|it| it.to_string().contains("why not: ")),
         "{result:?}"
     );
     (result.is_ok(), last.lock().unwrap().clone())

@@ -19,7 +19,7 @@ fn second_fault_of_a_kind_needs_its_own_effect() {
         let text =
             file(&format!("step = [{work}, {{ at = '1s', {fault} }}, {{ at = '15s', {fault} }}]"));
         let printed = fuzz(&text, 1, 6);
-        assert_eq!(printed.matches("took effect in 0 of 1").count(), 1, "{printed}");
+        assert_eq!(printed.matches("counted in 0 of 1").count(), 1, "{printed}");
         fuzz(&format!("may_miss = true\n{text}"), 1, 0);
     }
 }
@@ -35,7 +35,7 @@ fn fault_of_an_idle_disk_says_what_is_missing() {
             "members = 1\nherd = [{{ leases = 2, ttl = '15s', client = 'etcd' }}]\nstep = [{{ {fault} member = 1 }} }}]"
         ));
         assert!(
-            fuzz(&text, 1, 6).contains("no effect: nothing wrote to the disk; add a herd"),
+            fuzz(&text, 1, 6).contains("why not: nothing wrote to the disk; add a herd"),
             "{fault}"
         );
         let writer = edited(

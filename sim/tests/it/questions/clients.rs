@@ -47,7 +47,7 @@ fn etcd_client_follows_redirects_and_gives_up_for_good() {
          expect = [{ at = '20s', lapsed = 0 }, { at = '20s', leases = 6 }]",
     );
     clean(&text, 0);
-    assert_missed(&edited(&text, "'leader'", "'all'"), "there are 0 leases");
+    assert_missed(&edited(&text, "'leader'", "'all'"), "the cluster has 0 leases");
 }
 
 #[test]

@@ -139,7 +139,7 @@ fn fixture_keeps_its_defaults() {
     let report = replay(include_str!("../../fixtures/scenario-9.toml"), 0);
     line(
         &report,
-        "a cluster of 3: log raft, store redb, host driver, forwarding, deferred commits",
+        "3 members on the built-in host, with the log \"raft\" and the store \"redb\"; followers forward requests; the store commits after the log",
     );
     line(&report, "keeps 10000 entries or 33554432 bytes");
     line(&report, "is paused for the rest of the run");

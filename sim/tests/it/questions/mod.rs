@@ -35,7 +35,7 @@ fn schema_8(body: &str) -> String {
 }
 
 fn short(body: &str) -> String {
-    format!("schema = 12\n{body}")
+    format!("schema = 13\n{body}")
 }
 
 fn on(log: &str, text: &str) -> String {

@@ -19,7 +19,7 @@ fn miss_advises_eventually() {
         let text = short(&format!("{STEPS}\nexpect = [{{ {absence} }}]"));
         assert_missed(&text, "s left; to ask whether it expires, add `eventually = true`");
         let advised = edited(&text, absence, &format!("{absence}, eventually = true"));
-        let old = edited(&text, "schema = 12", "schema = 11");
+        let old = edited(&text, "schema = 13", "schema = 11");
         assert_eq!(clean(&advised, 0).trace.hash(), clean(&old, 0).trace.hash());
         let timed = edited(&advised, "true", "true, within = '1s'");
         assert!(Script::from_toml("x", &timed).unwrap_err().to_string().contains("no other time"));
@@ -59,18 +59,39 @@ fn until_check(report: &Report, at: Duration) -> Vec<String> {
     lines.map(|it| format!("{:?} {}", it.at, it.words)).collect()
 }
 
+/// Each subject, with values that exclude each other. The first two leave no third possibility if the flag is set.
+const QUESTIONS: [(&str, &[&str], bool); 15] = [
+    ("lease = 7, present = ", &["true", "false"], true),
+    ("key = 'a', present = ", &["true", "false"], true),
+    ("item = 'a', holder = ", &["7", "'none'", "8"], true),
+    ("lease = 7, items = ", &["['a']", "[]", "['a', 'b']"], false),
+    ("lease = 7, remaining_at_", &["least = '3s'", "most = '2s'"], false),
+    ("leases = ", &["1", "0", "2"], false),
+    ("primary = ", &["'any'", "'none'"], true),
+    ("primary = ", &["1", "2", "3", "'none'"], false),
+    ("lapsed = ", &["0", "1"], true),
+    ("lock = 'x', holder = ", &["'app-1'", "'none'"], true),
+    ("renew = { lease = 7, answer = ", &["'ok'", "{ not = 'ok' }"], true),
+    ("renew = { lease = 7, answer = ", ANSWERS, false),
+    ("renew = { until = 'any', lease = 7, answer = ", ANSWERS, false),
+    ("grant = { lease = 9, ttl = '5s', answer = ", ANSWERS, false),
+    ("revoke = { lease = 7, answer = ", ANSWERS, false),
+];
+const ANSWERS: &[&str] =
+    &["'ok'", "'not-found'", "'exists'", "'not-primary'", "'unknown'", "'none'"];
+
 #[test]
-fn question_and_negation_share_their_run() {
-    let seeds = test_support::seeds::or(0..40);
+fn values_that_exclude_each_other_share_their_run() {
     let mut met = [0; 2];
-    for seed in seeds {
+    for seed in test_support::seeds::or(0..45) {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let mut pick = |all: &[&'static str]| all[random.next_u32() as usize % all.len()];
-        let steps = String::from_iter((0..=seed % 3).map(|_| {
+        let steps = String::from_iter((0..=seed % 4 % 3).map(|_| {
             pick(&[
                 "{ crash = { member = 'leader', for = '1s..4s' } },",
                 "{ kill = { member = 'all', for = '1s..8s' } },",
                 "{ isolate = { member = 'follower', for = '1s..8s' } },",
+                "{ lose-answers = { member = 'all', for = '1s' } },",
                 "{ demote = { for = '2s' } },",
                 "{ revoke = { lease = 7 } },",
                 "{ wait = '1s..6s', renew = { lease = 7 } },",
@@ -78,37 +99,36 @@ fn question_and_negation_share_their_run() {
             ])
         }));
         let time = pick(&["", "", "eventually = true,", "within = '3s',", "wait = '2s',"]);
-        let question = pick(&[
-            "lease = 7, present = |true|false",
-            "key = 'a', present = |true|false",
-            "item = 'a', holder = |7|'none'",
-            "leases = |1|0",
-            "primary = |'any'|'none'",
-            "answer = |'ok'|{ not = 'ok' }",
-            "answer = |'unknown'|{ not = 'unknown' }",
-        ]);
         let log = pick(&["modelled", "raft"]);
-        let [subject, one, other] = Vec::from_iter(question.split('|'))[..] else { unreachable!() };
-        let reports = [one, other].map(|value| {
-            let check = if subject.starts_with("answer") {
-                format!("{{ at = '+0s', renew = {{ lease = 7, {subject}{value} }} }}]")
+        let (subject, values, is_exhaustive) =
+            QUESTIONS[usize::try_from(seed).unwrap() % QUESTIONS.len()];
+        let needs_client = subject.starts_with("lapsed") || subject.starts_with("lock");
+        let client = if needs_client { "{ recipe = { op = 'lock', ttl = '3s' } }," } else { "" };
+        let reports = Vec::from_iter(values.iter().map(|value| {
+            let check = if subject.contains("answer") {
+                format!("{{ at = '+0s', {subject}{value} }} }}]")
             } else {
                 format!("]\nexpect = [{{ {time} {subject}{value} }}]")
             };
             let text = format!(
-                "log.name = '{log}'\nstep = [{{ grant = {{ lease = 7, ttl = '5s' }} }},
+                "log.name = '{log}'\nstep = [{client}{{ grant = {{ lease = 7, ttl = '5s' }} }},
                 {{ attach = {{ lease = 7, items = ['a'] }} }}, {steps} {check}"
             );
             replay(&short(&text), seed)
-        });
-        let what = format!("seed {seed}: {steps} {time} {question}");
+        }));
+        let what = format!("seed {seed}: {steps} {time} {subject}");
         assert!(reports.iter().all(|it| it.violations.is_empty()), "{what}");
-        let [is_met, is_negation_met] = reports.each_ref().map(|it| it.unmet.is_empty());
-        assert_ne!(is_met, is_negation_met, "{what}");
-        let checked_at = reports[usize::from(is_met)].unmet[0].at;
-        let [trace, negated_trace] = reports.each_ref().map(|it| until_check(it, checked_at));
-        assert_eq!(trace, negated_trace, "{what}");
-        met[usize::from(is_met)] += 1;
+        let missed = Vec::from_iter(reports.iter().filter_map(|it| it.unmet.first()));
+        let times_met = reports.len() - missed.len();
+        assert!(times_met <= 1 && (times_met == 1 || !is_exhaustive), "{what}: {missed:?}");
+        for report in &reports[1..] {
+            assert_eq!(
+                until_check(report, missed[0].at),
+                until_check(&reports[0], missed[0].at),
+                "{what}"
+            );
+        }
+        met[usize::from(reports[0].unmet.is_empty())] += 1;
     }
     assert!(met.iter().all(|count| *count > 0) || met[0] + met[1] < 20, "{met:?}");
 }

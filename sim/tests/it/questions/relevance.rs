@@ -25,8 +25,10 @@ fn fault_precedes_the_lock() {
 #[test]
 fn fault_precedes_the_lease() {
     let body = format!("step = [{CRASH}, {GRANT}]\nexpect = [{{ lease = 7, present = true }}]");
-    assert_vacuous(&body, UNSEEN, [", for = '2s'", ""]);
+    let why = "it ended before lease 7 existed; to ask whether a request succeeds after it, give that request `answer = \"ok\"`";
+    assert_vacuous(&body, why, [", for = '2s'", ""]);
     clean(&short(&edited(&body, "'30s'", "'30s', answer = 'ok'")), 0);
+    assert!(fuzz(&short(&body), 2, 6).contains("counted in 0 of 2"));
 }
 
 #[test]

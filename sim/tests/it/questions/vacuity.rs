@@ -85,7 +85,7 @@ fn fault_has_no_effect() {
 fn bound_is_that_of_one_file() {
     let text = short("log.name = 'local'\nstep = [{ grant = { ttl = '5s' } }]");
     let here = Directory::with(&[("a.toml", &text), ("b.toml", &text)]);
-    let bound = "; a failure in under 30% of seeds could have been missed";
+    let bound = "; a bug that hits under 30% of seeds may need more seeds";
     let output = here.sim("fuzz a.toml b.toml --seeds 10", 0);
     assert!(output.contains(&format!("at least 10 for each of 2 files{bound}")), "{output}");
     assert!(fuzz(&text, 10, 0).contains(&format!("all 10 seeds passed{bound}")));

@@ -19,6 +19,10 @@ pub(crate) const HISTORY_PROPERTIES: [PropertyDef; RULES.len()] = [
     ValidGrant::PROPERTY,
 ];
 
+/// Those that a host without claims may give no occasion to check.
+pub(crate) const CLAIM_PROPERTIES: [PropertyDef; 2] =
+    [SingleHolder::PROPERTY, TokenOrder::PROPERTY];
+
 pub(super) type LastingLease = HistoryRule<0>;
 pub(super) type LastingRevoke = HistoryRule<1>;
 pub(super) type SingleHolder = HistoryRule<2>;

@@ -1,5 +1,5 @@
 //! A smoke test of what simulation cannot cover: a store and an engine on real files, threads and
-//! clocks. A campaign starts with it.
+//! clocks.
 #![expect(
     clippy::disallowed_methods,
     reason = "it is about the system, and no replay depends on it"
@@ -11,8 +11,6 @@ use std::future::poll_fn;
 use std::io::ErrorKind;
 use std::path::Path;
 use std::pin::Pin;
-use std::sync::mpsc;
-use std::thread;
 use std::time::{Duration, Instant};
 
 use futures_core::Stream as _;
@@ -23,25 +21,14 @@ use lessor::{Config, LeaseId, MemberInput, Request};
 
 use crate::env::creation::grant;
 use crate::judge::oracle::is_whole_recording;
-use crate::stopwatch::recv_within;
 
 mod cluster;
-
-/// Runs the smoke test in a temporary directory.
-///
-/// # Errors
-///
-/// A description of the failure.
-pub(crate) fn try_machine() -> Result<(), String> {
-    let (sender, receiver) = mpsc::channel();
-    thread::spawn(move || sender.send(work().map_err(|error| error.to_string())));
-    recv_within(&receiver, TIMEOUT).unwrap_or_else(|| Err("it panicked or timed out".to_owned()))
-}
 
 type Failure = Box<dyn Error + Send + Sync>;
 type Done = Result<(), Failure>;
 
-fn work() -> Done {
+#[test]
+fn real_files_threads_and_clocks() -> Done {
     let directory = tempfile::tempdir()?;
     check_store(directory.path())?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -127,7 +114,7 @@ async fn run_engines(directory: &Path) -> Done {
     let left = leases.time_to_live(kept).await?;
     ensure(left > LONG / 2 && left <= LONG, "a lease has another time to live than it was given")?;
     drop(leases.keep_alive(kept).await?);
-    // An idle engine's records must reach the file. The smoke test's timeout ends the wait.
+    // An idle engine's records must reach the file.
     while !has_record_of(directory, kept) {
         tokio::time::sleep(SHORT).await;
     }
@@ -158,15 +145,3 @@ fn ensure(holds: bool, otherwise: &str) -> Done {
 const FLIGHT: &str = "flight";
 const SHORT: Duration = Duration::from_millis(20);
 const LONG: Duration = Duration::from_secs(600);
-/// The timeout of the smoke test, which normally takes a fraction of a second.
-const TIMEOUT: Duration = Duration::from_secs(20);
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn smoke_test_passes() {
-        assert_eq!(try_machine(), Ok(()));
-    }
-}
