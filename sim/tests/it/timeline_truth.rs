@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use lessor::{Instant, LeaseOrder, Member, MemberId};
+use lessor::{Command, Entry, Instant, Item, LeaseOrder, Member, MemberId, Proposal};
 use lessor_sim::host::{Options, Testbed};
 use lessor_sim::judge::{Asker, Check, Checker, Event, GuardNews, Kind, PropertyDef};
 use lessor_sim::record::picture::picture;
@@ -23,6 +23,10 @@ struct Truth {
     ppm: BTreeMap<MemberId, i32>,
     /// The name, start and end of each step's lasting fault.
     faults: BTreeMap<usize, (&'static str, Duration, Option<Duration>)>,
+    /// The members that are paused, each with the key of that fault.
+    paused: Vec<(MemberId, usize)>,
+    /// The lane and the token of each ticket in the queue of a lock or an election.
+    tickets: Vec<(String, u64)>,
     /// The successes and failures of the client groups, by second.
     responses: BTreeMap<u64, [u64; 2]>,
 }
@@ -52,11 +56,28 @@ impl Checker for Witness {
                     truth.samples.insert(key, sample(event, member, shows, truth.ppm.get(&key.1)));
                 }
             }
+            Kind::Committed(Entry { proposal: Some(Proposal { command, .. }), .. }) => {
+                if let Command::Attach { items, .. } | Command::Claim { items, .. } = command {
+                    truth.tickets.extend(items.iter().filter_map(ticket));
+                }
+            }
             Kind::ClockSet { ppm, .. } => {
                 truth.ppm.insert(key.1, ppm);
                 truth.samples.remove(&key);
             }
-            Kind::Down { .. } => _ = truth.samples.remove(&key),
+            Kind::Down { .. } | Kind::Resumed => {
+                if matches!(event.kind, Kind::Down { .. }) {
+                    truth.samples.remove(&key);
+                }
+                for (_, pause) in truth.paused.extract_if(.., |it| it.0 == key.1) {
+                    truth.faults.entry(pause).and_modify(|it| it.2 = Some(now));
+                }
+            }
+            Kind::Fault { fault: Fault::Pause { member, .. }, .. } => {
+                let pause = usize::MAX - truth.faults.len();
+                truth.paused.push((*member, pause));
+                truth.faults.insert(pause, ("pause", now, None));
+            }
             Kind::Ordered { step, fault }
                 if fault.span().is_some() && !matches!(fault, Fault::Reset { .. }) =>
             {
@@ -71,6 +92,14 @@ impl Checker for Witness {
     }
 }
 
+/// Reads an item such as `lessor.queue/lock/1:x/ticket/7`.
+fn ticket(item: &Item) -> Option<(String, u64)> {
+    let item = item.to_string();
+    let (queue, token) = item.strip_prefix("lessor.queue/")?.rsplit_once("/ticket/")?;
+    let (kind, name) = queue.split_once('/')?;
+    Some((format!("{kind} {}", name.split_once(':')?.1), token.parse().ok()?))
+}
+
 fn sample(event: &Event<'_>, member: &Member, clock: Instant, ppm: Option<&i32>) -> Value {
     let lessor = member.lessor();
     let leases = lessor.leases(LeaseOrder::Id, None, lessor.len()).into_iter().map(|lease| {
@@ -78,7 +107,12 @@ fn sample(event: &Event<'_>, member: &Member, clock: Instant, ppm: Option<&i32>)
         (lease.record.id.to_string(), json!(left))
     });
     let leases = serde_json::Map::from_iter(leases);
-    json!({ "t": nanos(event.now), "m": event.member, "ppm": ppm, "primary": member.is_primary(), "leases": leases })
+    let ttls = lessor.leases(LeaseOrder::Id, None, lessor.len()).into_iter();
+    let ttls = ttls.map(|it| (it.record.id.to_string(), json!(it.record.ttl.as_millis())));
+    json!({
+        "t": nanos(event.now), "m": event.member, "ppm": ppm, "primary": member.is_primary(),
+        "applied": member.applied().0, "leases": leases, "ttls": serde_json::Map::from_iter(ttls),
+    })
 }
 
 fn nanos(time: Duration) -> u64 {
@@ -130,6 +164,7 @@ fn page(scenario: &Script) -> String {
     let truth = json!({
         "samples": Vec::from_iter(truth.samples.values()),
         "faults": Vec::from_iter(faults),
+        "tickets": truth.tickets,
         "responses": truth.responses,
         "lines": lines,
     });
@@ -143,7 +178,7 @@ fn lies(page: &str) -> Vec<String> {
     let result =
         self_test(&browser().expect("the caller has checked"), page, "1400,1000", "&theme=light");
     let compared = Vec::from_iter(result.lines().filter(|line| line.contains(" are true")));
-    assert_eq!(compared.len(), 6, "{result}");
+    assert_eq!(compared.len(), 9, "{result}");
     compared.into_iter().filter(|line| line.starts_with("FAILED")).map(str::to_owned).collect()
 }
 
@@ -162,6 +197,15 @@ const PARTITIONS: &str =
     "step = [{ throttle-disk = { member = 1, bytes_per_second = 100000, for = '2s' } },
     { wait = '100ms', repeat = 60, partition = { side = [3], for = '100ms' } }]";
 const LOST_SESSIONS: &str = "herd = [{ leases = 6, ttl = '6s', client = 'etcd' }]\nstep = [{ crash = { member = 'all', for = '9s' } }]";
+const LOCK_AND_ELECTION: &str =
+    "duration = '20s'\nstep = [{ at = '1s', recipe = { op = 'lock', hold = '10s' } },
+    { at = '3s', recipe = { client = 'app-2', op = 'campaign', hold = '10s' } }]";
+const OVERLAPS: &str = "duration = '30s'\nstep = [{ at = '1s', starve = { member = 2, by = '1ms', for = '20s' } },
+    { at = '2s', isolate = { member = 2, for = '5s' } }, { at = '3s', pause = { member = 2, for = '9s' } },
+    { at = '4s', block = { from = 1, to = 3, for = '9s' } }, { at = '5s', noise = { loss_ppm = 9, for = '2s' } },
+    { at = '6s', delay = { from = 3, to = 1, by = '1ms', for = '5s' } }]";
+const GRANTED_AGAIN: &str = "step = [{ grant = { lease = 7, ttl = '5s' } }, { wait = '9s', grant = { lease = 7, ttl = '60s' } },
+    { wait = '1s', repeat = 20, lookup = { lease = 7 } }]";
 
 #[test]
 fn timeline_is_true() {
@@ -169,7 +213,17 @@ fn timeline_is_true() {
         return;
     }
     let generated = test_support::seeds::or(0..8).map(|seed| Testbed::new().scenario(seed));
-    let staged = [LONG_TTL, JUMP, GROUPS, PARTITIONS, LOST_SESSIONS].map(staged);
+    let staged = [
+        LONG_TTL,
+        JUMP,
+        GROUPS,
+        PARTITIONS,
+        LOST_SESSIONS,
+        LOCK_AND_ELECTION,
+        OVERLAPS,
+        GRANTED_AGAIN,
+    ]
+    .map(staged);
     let found = staged.into_iter().chain(generated).filter_map(|scenario| {
         let lies = lies(&page(&scenario));
         (!lies.is_empty()).then(|| format!("{}: {}", scenario.name, lies.join("\n")))
@@ -198,7 +252,17 @@ fn canary_false_timeline() {
         ),
         (GROUPS, "case 'due': {", "case 'due': { if (e.why === 'open') break;", "existing leases"),
         (GROUPS, "(told|gave up|unacknowledged)", "(told)", "counts"),
-        (PARTITIONS, "world.bars.forEach", "world.bars.slice(0, 40).forEach", "faults"),
+        (PARTITIONS, "lane.bars.forEach", "lane.bars.slice(0, 40).forEach", "faults"),
+        (OVERLAPS, "lane.rows[i] * BAR_ROW", "0", "is covered"),
+        (OVERLAPS, "bar.to ??= e.t", "bar.to ??= null", "faults"),
+        (LOCK_AND_ELECTION, "e.election ? 'election' : 'lock'", "'lock'", "holders"),
+        (GRANTED_AGAIN, "of.ttls.at(-1)?.ttl !== millis * 1e6", "!of.ttls.length", "TTLs"),
+        (
+            GROUPS,
+            "const w = Math.max(1, s[1] - s[0] - 1)",
+            "const w = this.x(SECOND) - this.x(0)",
+            "zoomed",
+        ),
         (LOST_SESSIONS, "?? ofClient", "?? null", "filters"),
     ] {
         let page = page(&staged(body));

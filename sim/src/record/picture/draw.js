@@ -6,8 +6,9 @@ const MEMBER = ['#888888', '#0072B2', '#E69F00', '#009E73', '#CC79A7', '#56B4E9'
 const INK = ['#000', '#fff', '#000', '#000', '#000', '#000', '#000', '#000'];
 const WRONG = '#D55E00';
 const FONT = 'system-ui, "DejaVu Sans", sans-serif';
-const HEIGHT = { story: 58, disk: 46, why: 52, world: 68, member: 84, lease: 100, herd: 60, client: 64 };
+const HEIGHT = { story: 58, disk: 46, why: 52, world: 54, member: 84, lease: 100, herd: 60, client: 64 };
 const HOLD_ROW = 19;
+const BAR_ROW = 14;
 const MOST_LOCKS = 8;
 const MOST_MESSAGES = 600;
 
@@ -22,20 +23,20 @@ class View {
   }
 
   layout() {
-    const lanes = [{ kind: 'world', name: 'log and network' }];
+    const lanes = [{ kind: 'world', name: 'log and network', bars: this.model.world.bars }];
     if (this.model.header.why) lanes.unshift({ kind: 'why', name: 'failure rate' });
     if (this.badges.size) lanes.unshift({ kind: 'story', name: 'causes' });
     for (const [lock, holds] of [...this.model.locks].slice(0, MOST_LOCKS)) {
       const clients = [...new Set(holds.map((hold) => hold.e.by))].sort();
-      lanes.push({ kind: 'lock', name: `lock ${lock}`, lock, holds, clients, height: 6 + HOLD_ROW * clients.length });
+      lanes.push({ kind: 'lock', name: lock, holds, clients, height: 6 + HOLD_ROW * clients.length });
     }
     const { herds } = this.model.header;
-    const ofClients = [...this.model.clients.keys()].sort().map((name) => ({ kind: 'client', name }));
+    const ofClients = [...this.model.clients.keys()].sort().map((name) => ({ kind: 'client', name, bars: clientBars(this.model.clients.get(name)) }));
     // A herd's client comes last, and only if its lease has a lane.
     const isInHerd = (lane) => herds.some((herd) => lane.name.startsWith(`${herd.name}/`));
     lanes.push(...ofClients.filter((lane) => !isInHerd(lane)));
     for (const member of this.model.members.values()) {
-      lanes.push({ kind: 'member', name: `member ${member.id}`, member });
+      lanes.push({ kind: 'member', name: `member ${member.id}`, member, bars: member.bars });
       // The disk has a lane if the story mentions it, or else after a power cut. A cut that has lost nothing does not count.
       const matters = (e) => e.op !== 'cut' || e.dropped || e.torn;
       const told = [...this.badges.keys()].some((e) => e.k === 'disk' && e.m === member.id && matters(e));
@@ -46,7 +47,12 @@ class View {
     if (this.model.responses.size) lanes.push({ kind: 'herd', name: herds.length === 1 ? herds[0].name : 'herds', herds });
     lanes.push(...ofClients.filter((lane) => isInHerd(lane) && this.shownLeases.some((id) => lane.name.endsWith(`/${id}`))));
     let y = 4;
-    for (const lane of lanes) { lane.height ??= HEIGHT[lane.kind]; lane.y = y; y += lane.height + 4; }
+    for (const lane of lanes) {
+      // Faults that overlap get a row each. What lies below them is placed from `low`.
+      lane.rows = barRows(lane.bars ?? []);
+      const more = BAR_ROW * lane.rows.reduce((most, row) => Math.max(most, row), 0);
+      lane.height = (lane.height ?? HEIGHT[lane.kind]) + more; lane.y = y; lane.low = y + more; y += lane.height + 4;
+    }
     this.lanes = lanes; this.height = y + 8;
     // The events of each lane, and where they stand in it.
     for (const lane of lanes) lane.events = this.eventsOf(lane);
@@ -141,11 +147,13 @@ class View {
     const g = this.g;
     g.fillStyle = this.hatched(WRONG); g.fillRect(s[0], y, s[1] - s[0], height);
     g.strokeStyle = WRONG; g.lineWidth = 1; g.strokeRect(s[0] + 0.5, y + 0.5, s[1] - s[0] - 1, height - 1);
-    const words = b.what + ending(b);
+    const words = barName(b) + ending(b);
     g.font = `600 10.5px ${FONT}`;
     const width = Math.min(g.measureText(words).width + 8, s[1] - s[0] - 2);
     if (width > 18) { g.fillStyle = this.c.bg; g.fillRect(s[0] + 1, y + 1, width, height - 2); this.label(words, s[0], width + 6, y + height / 2, this.c.fg, `600 10.5px ${FONT}`); }
   }
+
+  bars(lane, top) { lane.bars.forEach((b, i) => this.bar(b, top + lane.rows[i] * BAR_ROW, BAR_ROW - 2)); }
 
   // A lane's own events as ticks: one bin a pixel where they are many, so that a frame costs the width.
   ticks(events, y, height, fill) {
@@ -158,17 +166,17 @@ class View {
   }
 
   world(lane) {
-    this.model.world.bars.forEach((b, i) => this.bar(b, lane.y + 2 + i % 2 * 15, 13));
+    this.bars(lane, lane.y + 2);
     const free = [-1e9, -1e9];
     for (const e of this.model.world.notes) {
       const x = this.x(e.t);
       if (x < GUTTER || x > this.width) continue;
       this.g.fillStyle = e.what === 'elected' ? this.c.fg : this.c.dim;
-      this.diamond(x, lane.y + 37, 4.5);
+      this.diamond(x, lane.low + 23, 4.5);
       const words = e.what === 'elected' ? `${e.m} elected, term ${e.term}` : e.k === 'effect' ? e.w ?? e.what : e.what;
       this.g.font = `10.5px ${FONT}`;
       const row = x > free[0] ? 0 : x > free[1] ? 1 : -1;
-      if (row >= 0) { this.text(words, x < GUTTER ? x : Math.max(x - 4, GUTTER + 2), lane.y + 49 + row * 12, this.c.fg, `10.5px ${FONT}`); free[row] = x + this.g.measureText(words).width + 6; }
+      if (row >= 0) { this.text(words, x < GUTTER ? x : Math.max(x - 4, GUTTER + 2), lane.low + 35 + row * 12, this.c.fg, `10.5px ${FONT}`); free[row] = x + this.g.measureText(words).width + 6; }
     }
   }
 
@@ -195,20 +203,28 @@ class View {
       else if (r.role === 'running') { g.fillStyle = this.c.follow; g.fillRect(x, y + 10, w, 3); }
       else { g.fillStyle = this.c.follow; g.fillRect(x, y + 7, w, 9); this.label(r.leader ? `follows ${r.leader}` : 'no leader', x, w, y + 12, this.c.dim, `10px ${FONT}`); }
     }
-    member.bars.forEach((b, i) => this.bar(b, y + 23 + Math.min(i, 1) * 3, 12));
-    this.skew(member, y + 38, 10);
+    // A paused member keeps its role, but does not act on it.
+    for (const b of member.bars.filter((b) => b.what === 'pause')) {
+      const s = this.span(b.from, b.last), role = member.roles.findLast((r) => r.from <= b.from)?.role;
+      if (!s) continue;
+      g.fillStyle = this.c.follow; g.fillRect(s[0], y + 3, s[1] - s[0], 17);
+      this.label(role === 'primary' ? 'paused as primary' : 'paused', s[0], s[1] - s[0], y + 12, this.c.dim);
+    }
+    this.bars(lane, y + 23);
+    const { low } = lane;
+    this.skew(member, low + 38, 10);
     const marks = member.marks;
     for (let i = lower(marks, this.from), last = -9; i < marks.length && marks[i].t <= this.to; i++) {
       const e = marks[i], x = this.x(e.t);
       if (x - last < 3) continue;
-      last = x; this.mark(e, x, y + 54);
+      last = x; this.mark(e, x, low + 54);
     }
-    this.ticks(lane.inputs ??= member.events.filter((e) => e.k === 'in' || e.k === 'out' || e.k === 'apply'), y + 64, 7, this.c.dim);
+    this.ticks(lane.inputs ??= member.events.filter((e) => e.k === 'in' || e.k === 'out' || e.k === 'apply'), low + 64, 7, this.c.dim);
     for (const c of member.commits) {
       const s = this.span(c.from, c.to);
-      if (s && (s[1] - s[0] > 1.5 || member.commits.length < 400)) { g.fillStyle = color(member.id); g.fillRect(s[0], y + 74, s[1] - s[0], 4); }
+      if (s && (s[1] - s[0] > 1.5 || member.commits.length < 400)) { g.fillStyle = color(member.id); g.fillRect(s[0], low + 74, s[1] - s[0], 4); }
     }
-    this.ticks(lane.disk ??= member.events.filter((e) => e.k === 'disk'), y + 79, 4, this.c.dim);
+    this.ticks(lane.disk ??= member.events.filter((e) => e.k === 'disk'), low + 79, 4, this.c.dim);
   }
 
   // Each client has a row, so that two holders are one above the other. Their overlap is marked.
@@ -230,16 +246,16 @@ class View {
   // The latest events are labelled first, since they lead to the violation.
   client(lane) {
     const font = `10.5px ${FONT}`, free = [Infinity, Infinity, Infinity];
+    this.bars(lane, lane.y + 2);
     for (const e of [...lane.events].reverse()) {
-      const x = this.x(e.t), what = e.w.slice(e.by.length + 2, e.by.length + 62);
-      if (e.until != null) { this.bar({ from: e.t, to: +e.until, last: +e.until, what }, lane.y + 2, 13); continue; }
-      if (x < GUTTER || x > this.width) continue;
+      const x = this.x(e.t), what = clientWords(e);
+      if (e.until != null || x < GUTTER || x > this.width) continue;
       this.g.fillStyle = e.what === 'log' ? this.c.dim : this.c.fg;
-      this.diamond(x, lane.y + 21, 3.5);
+      this.diamond(x, lane.low + 21, 3.5);
       this.g.font = font;
       const width = this.g.measureText(what).width, right = Math.max(x, GUTTER + width), row = free.findIndex((left) => right < left);
       if (row < 0) continue;
-      this.text(what, right + 3, lane.y + 32 + row * 12, this.c.fg, font, 'right');
+      this.text(what, right + 3, lane.low + 32 + row * 12, this.c.fg, font, 'right');
       free[row] = right - width - 8;
     }
   }
@@ -265,8 +281,9 @@ class View {
 
   lease(lane) {
     const { lease } = lane, g = this.g, top = lane.y + 24, bottom = lane.y + lane.height - 22, height = bottom - top;
-    let most = lease.ttl ?? SECOND;
-    for (const points of lease.due.values()) for (const p of points) if (p.at != null) most = Math.max(most, Math.min(p.at - p.t, 2 * (lease.ttl ?? Infinity)));
+    const ttl = Math.max(0, ...ttlsDuring(lease, this.from, this.to));
+    let most = ttl || SECOND;
+    for (const points of lease.due.values()) for (const p of points) if (p.at != null) most = Math.max(most, Math.min(p.at - p.t, 2 * (ttl || Infinity)));
     const py = (left) => bottom - Math.max(0, Math.min(left, most)) / most * height;
     let row = 0;
     for (const [m, points] of lease.due) {
@@ -296,7 +313,7 @@ class View {
       const asked = this.x(call.from);
       if (asked >= GUTTER) {
         g.fillRect(asked - 1, lane.y + 6, 2, 12);
-        const never = call.to == null, said = never ? `${call.op}: no response` : call.op;
+        const never = call.to == null && this.model.header.verdict !== 'stopped', said = never ? `${call.op}: no response` : call.op;
         g.font = `${never ? 'bold ' : ''}10px ${FONT}`;
         const wide = g.measureText(said).width;
         // What matters stands in front of what is there already.
@@ -330,14 +347,15 @@ class View {
   }
 
   herd(lane) {
-    const g = this.g, wide = this.x(SECOND) - this.x(0);
+    const g = this.g;
     const all = [...this.model.responses.values()];
     const most = all.reduce((most, b) => Math.max(most, b.ok + b.bad), 1);
-    const of = all.filter((b) => b.t >= this.from - SECOND && b.t <= this.to);
-    for (const b of of) {
-      const x = Math.max(GUTTER, this.x(b.t)), w = Math.max(1, wide - 1), h = (n) => n / most * (lane.height - 16), y = lane.y + lane.height - 4;
-      g.fillStyle = '#009E73'; g.fillRect(x, y - h(b.ok), w, h(b.ok));
-      g.fillStyle = WRONG; g.fillRect(x, y - h(b.ok) - h(b.bad), w, h(b.bad));
+    for (const b of all) {
+      const s = this.span(b.t, b.t + SECOND);
+      if (!s) continue;
+      const w = Math.max(1, s[1] - s[0] - 1), h = (n) => n / most * (lane.height - 16), y = lane.y + lane.height - 4;
+      g.fillStyle = '#009E73'; g.fillRect(s[0], y - h(b.ok), w, h(b.ok));
+      g.fillStyle = WRONG; g.fillRect(s[0], y - h(b.ok) - h(b.bad), w, h(b.bad));
     }
   }
 
@@ -348,7 +366,7 @@ class View {
     for (const m of shown.slice(0, MOST_MESSAGES)) {
       const a = this.laneOfMember(m.sent.m), b = this.laneOfMember(m.lost ? m.sent.to : m.end.m);
       if (!a || !b) continue;
-      const [x0, y0, x1, y1] = [this.x(m.sent.t), a.y + 67, this.x(m.end.t), b.y + 67];
+      const [x0, y0, x1, y1] = [this.x(m.sent.t), a.low + 67, this.x(m.end.t), b.low + 67];
       g.strokeStyle = m.lost ? WRONG : color(m.sent.m); g.globalAlpha = 0.55; g.lineWidth = 1; g.setLineDash(m.lost ? [3, 3] : []);
       const end = m.lost ? [x0 + 8, y0 + (y1 - y0) * 0.4] : [x1, y1];
       g.beginPath(); g.moveTo(Math.max(GUTTER, x0), y0); g.lineTo(Math.max(GUTTER, end[0]), end[1]); g.stroke();
@@ -367,7 +385,7 @@ class View {
   }
 
   laneOf(e) {
-    const lock = e.k === 'hold' && this.lanes.find((lane) => lane.lock === e.lock);
+    const lock = e.k === 'hold' && this.lanes.find((lane) => lane.kind === 'lock' && lane.name === lockName(e));
     const client = (e.k === 'client' || e.k === 'hold') && this.lanes.find((lane) => lane.kind === 'client' && lane.name === e.by);
     if (lock || client) return lock || client;
     const of = ['ask', 'told', 'gave-up', 'lost', 'judge', 'guard'].includes(e.k) && e.lease != null
@@ -378,12 +396,13 @@ class View {
 
   place(e) {
     const lane = this.laneOf(e);
-    if (lane.kind === 'client') return lane.y + 21;
+    if (lane.kind === 'client') return lane.low + 21;
     if (lane.kind === 'lock') return lane.y + 12 + HOLD_ROW * lane.clients.indexOf(e.by);
     if (lane.kind === 'lease') return lane.y + 12;
-    if (lane.kind === 'world') return lane.y + 40;
+    if (lane.kind === 'world') return lane.low + 26;
     if (lane.kind === 'disk') return lane.y + 27;
-    return lane.y + (e.k === 'role' ? 12 : e.k === 'commit' ? 76 : e.k === 'disk' ? 80 : INSIDE.has(e.k) || e.k === 'apply' ? 67 : 54);
+    if (e.k === 'role') return lane.y + 12;
+    return lane.low + (e.k === 'commit' ? 76 : e.k === 'disk' ? 80 : INSIDE.has(e.k) || e.k === 'apply' ? 67 : 54);
   }
 
   violations() {
@@ -475,12 +494,12 @@ class View {
       if (lane.kind === 'member') {
         const { offset, ppm } = lane.member, hours = offset / SECOND / 3600;
         this.text(`clock +${hours >= 48 ? Math.round(hours / 24) + ' d' : hours.toFixed(1) + ' h'}${ppm ? `, ${ppm} ppm` : ''}`, 9, lane.y + 30, this.c.dim, small);
-        this.text('faults, events', 9, lane.y + 54, this.c.dim, small); this.text('in, out; commits, disk', 9, lane.y + 72, this.c.dim, small);
+        this.text('faults, events', 9, lane.low + 54, this.c.dim, small); this.text('in, out; commits, disk', 9, lane.low + 72, this.c.dim, small);
       } else if (lane.kind === 'lease') {
-        const ttl = lane.lease.ttl;
+        const ttls = ttlsDuring(lane.lease, this.from, this.to).map((ttl) => (ttl / SECOND < 1e8 ? `${ttl / SECOND} s` : 'maximum'));
         if (bad) this.text('in the failure', 9, lane.y + 29, this.c.bad, small);
         else if (lane.lease.client) this.text(`ID …${lane.lease.id.slice(-6)}`, 9, lane.y + 29, this.c.dim, small);
-        this.text(ttl == null ? 'never granted' : `ttl ${ttl / SECOND < 1e8 ? ttl / SECOND + ' s' : 'maximum'}`, 9, lane.y + 44, this.c.dim, small);
+        this.text(ttls.length ? `ttl ${ttls.join(', then ')}` : 'never granted', 9, lane.y + 44, this.c.dim, small);
         this.text('time left ↑', 9, lane.y + lane.height - 34, this.c.dim, small); this.text('exists on member', 9, lane.y + lane.height - 14, this.c.dim, small);
       } else if (lane.kind === 'disk') {
         this.text('writes; | is an fsync', 9, lane.y + 28, this.c.dim, small);
@@ -548,6 +567,8 @@ class View {
         if (r.role === 'primary') { g.fillStyle = color(member.id); g.fillRect(x(r.from), y, Math.max(1, x(r.to) - x(r.from)), rows - 1); }
         else if (r.role === 'down') { g.fillStyle = this.c.down; g.fillRect(x(r.from), y + rows / 2 - 1, Math.max(1, x(r.to) - x(r.from)), 1.5); }
       }
+      g.fillStyle = this.c.follow;
+      for (const b of member.bars) if (b.what === 'pause') g.fillRect(x(b.from), y, x(b.last) - x(b.from), rows - 1);
       y += rows;
     }
     for (const v of failures(model)) { g.fillStyle = this.c.bad; g.fillRect(x(v.t) - 1, 0, 3, 56); }
@@ -571,6 +592,25 @@ class View {
     return best;
   }
 }
+
+// The first free row for each of some bars, which are in the order of their starts.
+function barRows(bars) {
+  const ends = [];
+  return bars.map(({ from, last }) => {
+    const free = ends.findIndex((end) => end <= from), row = free < 0 ? ends.length : free;
+    ends[row] = last;
+    return row;
+  });
+}
+
+// A fault of links is in no member's lane, so its name says whom it hits.
+function barName({ what, members }) {
+  if (what === 'partition') return `partition of ${members.join(', ')}`;
+  return what === 'block' || what === 'delay' ? `${what} ${members.join(' → ')}` : what;
+}
+
+const clientWords = (e) => e.w.slice(e.by.length + 2, e.by.length + 62);
+const clientBars = (events) => events.filter((e) => e.until != null).map((e) => ({ from: e.t, to: +e.until, last: +e.until, what: clientWords(e) }));
 
 // The first of some events, by time, that is not before a moment.
 function lower(events, t) {

@@ -11,6 +11,9 @@ const GENERAL = new Set(['effect', 'over', 'role', 'log', 'process', 'expect']);
 // Kinds that a reader looks for only when the rest has said where.
 const INSIDE = new Set(['in', 'out', 'confirm', 'send', 'recv', 'drop', 'disk', 'due', 'bin', 'fault', 'agreed', 'hold']);
 
+// What each missed expectation expected, by the number of its event.
+const EXPECTED = new Map();
+
 // The lines that pack.rs has packed: shapes of lines, the shape of each line, and a column for each place of a
 // number in a shape, which keeps how much it changes.
 function unpack(bytes) {
@@ -96,13 +99,27 @@ const failedAt = (model, wrong) => Math.min(wrong.t, model.header.evidence?.at ?
 const lease = (model, id) => {
   const key = String(id);
   if (!model.leases.has(key)) {
-    model.leases.set(key, { id: key, ttl: null, due: new Map(), told: [], calls: [], expired: [], events: [] });
+    model.leases.set(key, { id: key, ttls: [], due: new Map(), told: [], calls: [], expired: [], events: [] });
   }
   return model.leases.get(key);
 };
 
+// Records the TTL that a lease has from this time on. An ID that is granted again may get another.
+function noteTtl(of, t, millis) {
+  if (of.ttls.at(-1)?.ttl !== millis * 1e6) of.ttls.push({ t, ttl: millis * 1e6 });
+}
+
+// The TTLs that a lease has during a period, or else its first.
+function ttlsDuring({ ttls }, from, to) {
+  const during = ttls.filter(({ t }, i) => (i === 0 || t <= to) && (ttls[i + 1]?.t ?? Infinity) > from);
+  return during.map(({ ttl }) => ttl);
+}
+
 // A generated ID has up to 19 digits, so its lease is named after the client that asked for it.
 const leaseName = (of) => of.client ? `${of.client}'s lease` : `lease ${of.id}`;
+
+// A lock and an election of one name do not exclude each other.
+const lockName = (e) => `${e.election ? 'election' : 'lock'} ${e.lock}`;
 
 // Puts an event where it is drawn.
 function take(model, e) {
@@ -130,14 +147,15 @@ function take(model, e) {
           if (e.ok && call.op.startsWith('grant')) lease(model, e.lease).client = call.ask.by;
         }
       }
-      if (e.until != null) { const l = lease(model, e.lease); l.told.push([e.t, +e.until]); l.ttl ??= e.ttl * 1e6; }
+      if (e.until != null) { const l = lease(model, e.lease); l.told.push([e.t, +e.until]); noteTtl(l, e.t, e.ttl); }
       break;
     }
     case 'guard': if (e.until != null) lease(model, e.lease).told.push([e.t, +e.until]); break;
     case 'lost': { const call = open.calls.get(e.call); if (call) call.lost = e; break; }
     case 'due': {
       const l = lease(model, e.lease);
-      if (e.ttl) l.ttl ??= e.ttl * 1e6;
+      // A follower may lag, or replay an earlier grant.
+      if (e.ttl && (e.at != null || !l.ttls.length)) noteTtl(l, e.t, e.ttl);
       if (!l.due.has(e.m)) l.due.set(e.m, []);
       const there = e.why !== 'end' && e.why !== 'down';
       l.due.get(e.m).push({ t: e.t, at: e.at == null ? null : +e.at, there, e });
@@ -172,9 +190,14 @@ function take(model, e) {
       if (bar && e.why !== 'never') { bar.to = e.t; bar.over = e; open.faults.delete(e.id); }
       break;
     }
-    case 'effect': (member?.marks ?? model.world.notes).push(e); break;
+    case 'effect':
+      (member?.marks ?? model.world.notes).push(e);
+      // A pause has no `over`: it ends when its process resumes or exits.
+      if (e.what === 'pause') member.bars.push({ from: e.t, to: null, what: 'pause', e });
+      break;
     case 'process':
       member?.marks.push(e);
+      if (e.what === 'resumed' || e.what === 'down') for (const bar of member.bars) if (bar.what === 'pause') bar.to ??= e.t;
       if (['down', 'power-lost', 'stopped', 'failed'].includes(e.what)) band(model, open, e.m, e.t, 'down');
       else if (e.what === 'opened') band(model, open, e.m, e.t, 'running');
       break;
@@ -199,13 +222,17 @@ function take(model, e) {
       model.clients.get(e.by).push(e);
       break;
     case 'hold': {
-      if (!model.locks.has(e.lock)) model.locks.set(e.lock, []);
-      const holds = model.locks.get(e.lock);
+      if (!model.locks.has(lockName(e))) model.locks.set(lockName(e), []);
+      const holds = model.locks.get(lockName(e));
       if (e.held) holds.push({ from: e.t, to: model.end, e });
       else holds.findLast((hold) => hold.e.token === e.token).to = e.t;
       break;
     }
-    case 'expect': if (!e.met) model.misses.push(e); break;
+    case 'expect':
+      if (e.met) break;
+      model.misses.push(e);
+      EXPECTED.set(e.n, model.header.misses?.find((miss) => miss.line === (e.line ?? 0) && miss.found.startsWith(e.found))?.expected);
+      break;
     case 'bin':
       for (const [what, count] of Object.entries(e.herd == null ? {} : e.counts)) {
         if (/^(told|gave up|unacknowledged) /.test(what)) countResponses(model, e.t, /^told \S+ ok$/.test(what), count);
@@ -292,7 +319,7 @@ const PROCESS = { down: 'its process has ended', 'power-lost': 'power lost', unr
 // The displayed names of the kinds whose JSON names are not the standard terms.
 const KIND_NAMES = { ask: 'request', told: 'response', 'gave-up': 'timeout', guard: 'keep-alive', in: 'input', out: 'output', confirm: 'read-index',
   propose: 'proposal', agreed: 'log-commit', due: 'deadline', over: 'fault-end', deviate: 'deviation', judge: 'violation', bin: 'summary' };
-const kindOf = (e) => KIND_NAMES[e.k] ?? e.k;
+const kindOf = (e) => (e.deferred ? 'defer' : KIND_NAMES[e.k] ?? e.k);
 
 // An event in words, also where the trace has none for it.
 function words(e) {
@@ -305,11 +332,11 @@ function words(e) {
     case 'lost': return e.w ?? `the ${e.what} is lost in transit`;
     case 'due': return e.why === 'end' || e.why === 'down' ? `lease ${e.lease}: ${e.why === 'end' ? 'is gone' : 'its process ended'}`
       : e.at == null ? `lease ${e.lease} exists${e.own == null ? '' : '; its clock stands still'}` : `lease ${e.lease}: ${seconds(+e.at - e.t)} s left (${e.why})`;
-    case 'expect': return `${e.met ? 'as expected' : 'not as expected'}: ${e.found}`;
+    case 'expect': return EXPECTED.get(e.n) ? `expected ${EXPECTED.get(e.n)}, but ${e.found}` : `${e.met ? 'as expected' : 'not as expected'}: ${e.found}`;
     case 'fault': return `fault ${e.what} injected${e.until ? ' until ' + seconds(+e.until) : e.lasts ? ' indefinitely' : ''}`;
     case 'over': return e.w ?? (e.why === 'never' ? 'a fault never ends' : `a fault is over (${e.why})`);
     case 'agreed': return `the log commits #${e.index}: ${e.op}${e.leases.length ? ' lease ' + e.leases.join(', ') : ''}: ${e.effect === 'fenced' ? 'of an earlier term, so it must have no effect' : e.effect}`;
-    case 'hold': return `${e.by} ${e.held ? 'holds' : 'no longer holds'} ${e.lock} with token ${e.token}`;
+    case 'hold': return `${e.by} ${e.held ? 'holds' : 'no longer holds'} ${lockName(e)} with token ${e.token}`;
     case 'send': return `sends member ${e.to} a message`;
     case 'drop': return `a message is lost (${e.why})`;
     case 'clock': return `its clock reads ${seconds(+e.shown)} s, ${e.ppm} ppm`;
@@ -330,4 +357,4 @@ function chain(model, e) {
 }
 
 // When a fault ends that has not ended yet.
-const ending = (bar) => bar.to != null ? '' : bar.e.until ? `, until ${seconds(+bar.e.until)}` : ', indefinitely';
+const ending = (bar) => bar.to != null ? '' : bar.e.until ? `, until ${seconds(+bar.e.until)}` : bar.e.lasts ? ', indefinitely' : '';

@@ -2,6 +2,7 @@
 
 const $ = (id) => document.getElementById(id);
 const ROW = 18;
+const MOST_FINDINGS = 4;
 const isFailure = (e) => e.k === 'judge' || (e.k === 'expect' && !e.met);
 
 class Page {
@@ -21,13 +22,13 @@ class Page {
     document.title = `${header.name}: ${verdict}`;
     $('name').textContent = header.name;
     $('verdict').textContent = verdict;
-    $('verdict').className = header.verdict === 'clean' ? '' : 'bad';
+    $('verdict').className = ['clean', 'stopped'].includes(header.verdict) ? '' : 'bad';
     $('facts').textContent = `seed ${header.seed} · ${header.members.length} ${header.members.length === 1 ? 'member' : 'members'} · ${(this.model.end / SECOND).toFixed(0)} s · hash ${header.hash.slice(0, 12)}`;
-    $('finding').textContent = header.findings[0] ?? '';
+    $('finding').textContent = header.findings.slice(0, this.model.violations.length ? 1 : MOST_FINDINGS).join('\n');
     $('to-violation').hidden = !this.violation;
-    const add = $('add-lane');
-    add.append(new Option('+ lane of a lease', ''));
+    const add = $('lease');
     for (const id of this.model.leases.keys()) if (hasEventsOf(this.model, id)) add.append(new Option(`lease ${id}`, id));
+    add.hidden = $('lane').hidden = !add.length;
     $('legend').innerHTML = '<span><b>▬</b> primary, or holder of a lock</span><span><b>╱╱</b> fault, or a leader that is not promoted</span><span><b>saw tooth</b> time left, as that primary sees it</span><span><b>┄┄</b> as guaranteed to the client</span><span><b>●</b> ok <b>○</b> rejected <b>?</b> unknown <b>×</b> timed out</span><span><b>▼</b> found expired</span><span><b>◆</b> event <b>✕</b> down</span><span><b>▮</b> write <b>▯</b> lost</span><span><b>?</b> keys</span>';
   }
 
@@ -40,7 +41,8 @@ class Page {
     if (!this.violation) {
       const text = document.createElement('div');
       const { verdict, findings, story: about } = this.model.header;
-      text.textContent = verdict === 'clean' ? about || 'No violations.' : findings.join('\n');
+      const passed = { clean: about || 'No violations.', stopped: `No failure up to ${seconds(this.model.end)} s. The rest was not replayed.` };
+      text.textContent = passed[verdict] ?? findings.join('\n');
       story.append(text);
       return;
     }
@@ -141,7 +143,7 @@ class Page {
     this.view.layout();
     // The first pass may bring a scroll bar, which narrows the lanes.
     for (let pass = 0; pass < 2; pass++) this.view.resize($('scroll').clientWidth, $('scroll').clientHeight);
-    this.stops();
+    this.stops(); this.labelLaneButton();
     this.draw(); this.drawList();
   }
 
@@ -162,7 +164,7 @@ class Page {
     const wanted = { words: [] };
     for (const part of this.query.toLowerCase().split(/\s+/).filter(Boolean)) {
       const field = /^(lease|member|kind):(.+)$/.exec(part);
-      if (field) wanted[field[1]] = field[2].split(','); else wanted.words.push(part);
+      if (field) (wanted[field[1]] ??= []).push(...field[2].split(',')); else wanted.words.push(part);
     }
     this.rows = this.model.events.filter((e) => {
       if (isFailure(e)) return true;
@@ -184,14 +186,15 @@ class Page {
 
   sayWhatIsMissing(wantedLeases) {
     const { model } = this;
-    const { detail, herds, replay = `replay FILE --seed ${model.header.seed}` } = model.header;
+    const { detail, herds, replay } = model.header;
+    const advice = (what, option) => (replay ? `For ${what}, run: ${replay} ${option} --html run.html` : `For ${what}, replay it with ${option}.`);
     const missing = wantedLeases.find((id) => /^-?\d+$/.test(id) && !hasEventsOf(model, id));
     const notes = [];
     if (!detail.all && herds.length) {
       notes.push(`This page holds a selection: of the client groups, it has only lease ${detail.leases.join(', ')}, and counts the rest.`);
-      notes.push(`For ${missing ? `lease ${missing}` : 'another'}, run: ${replay} --lease ${missing ?? 'ID'} --html run.html`);
+      notes.push(advice(missing ? `lease ${missing}` : 'another', `--lease ${missing ?? 'ID'}`));
     } else if (!detail.all) {
-      notes.push(`This page holds a selection. For a member's inputs and outputs, run: ${replay} --member N --html run.html`);
+      notes.push('This page holds a selection.', advice("a member's inputs and outputs", '--member N'));
     }
     if (model.locks.size > MOST_LOCKS) notes.push(`Only ${MOST_LOCKS} of ${model.locks.size} locks have a lane; kind:hold lists all.`);
     $('selection').textContent = notes.join(' ');
@@ -273,8 +276,11 @@ class Page {
   // The next event of the list, or with `same` of the same lease or member.
   move(by, same) {
     const { selected } = this.view;
-    const key = (e) => (leasesOf(e)[0] != null ? `l${leasesOf(e)[0]}` : `m${e.m}`);
-    const rows = same && selected ? this.rows.filter((e) => key(e) === key(selected)) : this.rows;
+    const leases = (e) => leasesBehind(this.model, e).map(String);
+    // An event may name several leases, so the one that the reader follows is kept.
+    if (selected && !leases(selected).includes(this.followed)) [this.followed] = leases(selected);
+    const isAlike = (e) => (this.followed == null ? e.m === selected.m : leases(e).includes(this.followed));
+    const rows = same && selected ? this.rows.filter(isAlike) : this.rows;
     if (!rows.length) return;
     let at = selected ? rows.indexOf(selected) : -1;
     if (at < 0) at = lower(rows, selected?.t ?? this.view.from) - (by > 0 ? 1 : 0);
@@ -297,11 +303,16 @@ class Page {
     this.resize(); this.writeLink();
   }
 
-  addLane(id) {
-    if (!this.model.leases.has(id) || this.view.shownLeases.includes(id)) return;
-    this.view.shownLeases.push(id);
+  // Shows the lane of the chosen lease and scrolls to it, or hides it.
+  toggleLane() {
+    const { view } = this, id = $('lease').value, others = view.shownLeases.filter((shown) => shown !== id);
+    view.shownLeases = others.length < view.shownLeases.length ? others : [...others, id];
     this.resize(); this.writeLink();
+    const added = view.lanes.findIndex((lane) => lane.lease?.id === id);
+    $('stops').children[added]?.scrollIntoView({ block: 'nearest' });
   }
+
+  labelLaneButton() { $('lane').textContent = this.view.shownLeases.includes($('lease').value) ? 'hide lane' : 'show lane'; }
 
   help() {
     const help = $('help');
@@ -346,8 +357,9 @@ class Page {
     $('query').oninput = (event) => { this.query = event.target.value; this.filter(); this.writeLink(); };
     $('inside').onchange = (event) => { this.inside = event.target.checked; this.filter(); this.writeLink(); };
     $('messages').onchange = (event) => { view.showMessages = event.target.checked; this.draw(); this.writeLink(); };
-    $('add-lane').onchange = (event) => { this.addLane(event.target.value); event.target.value = ''; };
-    $('list').onscroll = () => this.drawList();
+    $('lease').onchange = () => this.labelLaneButton();
+    $('lane').onclick = () => this.toggleLane();
+    $('list').onscroll = () => { this.drawList(); this.writeLink(); };
     $('scroll').onscroll = () => this.writeLink();
     $('scroll').addEventListener('wheel', (event) => {
       const sideways = event.shiftKey || Math.abs(event.deltaX) > Math.abs(event.deltaY);
@@ -414,6 +426,7 @@ class Page {
     if (this.whole) link.set('more', 1);
     if (view.shownLeases.join() !== firstLeases(this.model).join()) link.set('lanes', view.shownLeases.join());
     if ($('scroll').scrollTop) link.set('top', Math.round($('scroll').scrollTop));
+    link.set('row', Math.round($('list').scrollTop / ROW));
     if (document.documentElement.dataset.theme) link.set('theme', document.documentElement.dataset.theme);
     return `#${link}`;
   }
@@ -431,14 +444,16 @@ class Page {
     this.view.showMessages = $('messages').checked = link.has('messages');
     this.whole = link.has('more');
     this.tellStory();
-    this.view.shownLeases = firstLeases(this.model);
-    for (const id of (link.get('lanes') ?? '').split(',')) if (this.model.leases.has(id) && !this.view.shownLeases.includes(id)) this.view.shownLeases.push(id);
+    const lanes = link.get('lanes')?.split(',') ?? firstLeases(this.model);
+    this.view.shownLeases = [...new Set(lanes)].filter((id) => this.model.leases.has(id));
     queueMicrotask(() => {
       const [from, to] = (link.get('view') ?? '').split(',').map((t) => Number(t) * SECOND);
       if (to > from) this.show(from, to); else this.toViolation();
       const selected = byN(this.model, Number(link.get('n'))) ?? (link.has('view') ? null : this.failingEvent());
       this.view.selected = selected ?? null; this.showDetail(selected);
-      if (selected) this.reveal(selected);
+      if (selected && !link.has('row')) this.reveal(selected);
+      else $('list').scrollTop = ROW * Number(link.get('row') ?? lower(this.rows, this.view.from));
+      this.drawList();
       $('scroll').scrollTop = Number(link.get('top'));
     });
   }
@@ -467,5 +482,5 @@ async function load() {
   page.view.paint();
   const opened = performance.now() - began;
   document.documentElement.dataset.ready = '1';
-  if (tries) selftest(page, opened);
+  if (tries) await selftest(page, opened);
 })().catch((error) => { document.body.textContent = `This timeline cannot be drawn: ${error.stack}`; });

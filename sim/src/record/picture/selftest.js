@@ -1,6 +1,6 @@
 // With #selftest=1 the page tries itself, and writes its verdict where --dump-dom finds it.
 
-function selftest(page, opened) {
+async function selftest(page, opened) {
   const { view, model } = page, lines = [];
   const check = (holds, what) => lines.push(`${holds ? 'ok' : 'FAILED'} ${what}`);
   const press = (key) => document.dispatchEvent(new KeyboardEvent('keydown', { key, bubbles: true }));
@@ -31,7 +31,33 @@ function selftest(page, opened) {
   page.search('kind:request'); check(page.rows.length === page.model.events.filter((e) => e.k === 'ask' || isFailure(e)).length, 'kind: takes displayed names');
   const isRole = (e) => e.k === 'role' || isFailure(e);
   page.search('kind:role'); check(page.rows.every(isRole) && page.rows.length === model.events.filter(isRole).length, 'kind: filters');
+  const ids = [...model.leases.keys()].slice(0, 2), count = (query) => { page.search(query); return page.rows.length; };
+  check(count(ids.map((id) => `lease:${id}`).join(' ')) === count(ids.length ? `lease:${ids}` : ''), 'two filters for leases add up');
   page.search(''); check(page.rows.length > 0, 'without a filter there are rows');
+  check(model.header.misses?.every((miss) => page.rows.some((e) => isFailure(e) && words(e).includes(miss.expected))) ?? true, 'each miss says what was expected');
+  check(model.events.every((e) => (kindOf(e) === 'defer') === Boolean(e.deferred)), 'a deferred commit is named as in the trace');
+  check(document.getElementById('verdict').classList.contains('bad') === model.header.findings.length > 0, 'only a finding makes the verdict red');
+  const ofLease = page.rows.findLast((e) => e.k !== 'expect' && leasesBehind(model, e).length);
+  if (ofLease) {
+    const id = String(leasesBehind(model, ofLease)[0]);
+    page.select(ofLease);
+    check([...'ppppnn'].every((key) => { press(key); return leasesBehind(model, view.selected).map(String).includes(id); }), 'n and p stay with a lease');
+  }
+  const picker = document.getElementById('lease'), scroll = document.getElementById('scroll');
+  if (picker.length) {
+    const laneOfPicked = () => view.lanes.find((lane) => lane.lease?.id === picker.value), toggle = () => document.getElementById('lane').click();
+    picker.selectedIndex = picker.length - 1; picker.dispatchEvent(new Event('change'));
+    if (laneOfPicked()) toggle();
+    check(picker.selectedIndex === picker.length - 1 && !laneOfPicked(), 'the picker keeps its choice, and hides a lane');
+    toggle();
+    check(laneOfPicked()?.y < scroll.scrollTop + scroll.clientHeight, 'a lane that is added is in sight');
+  }
+  const list = document.getElementById('list'), start = location.hash;
+  press('Escape'); list.scrollTop = list.scrollHeight;
+  const shared = page.link(), top = list.scrollTop;
+  list.scrollTop = 0; history.replaceState(null, '', shared); dispatchEvent(new Event('hashchange')); await null;
+  check(Math.abs(list.scrollTop - top) <= ROW, 'a link opens the list where it was');
+  history.replaceState(null, '', start);
   const { hash } = location;
   history.replaceState(null, '', '#q=kind:role&messages=1&inside=1&theme=dark'); dispatchEvent(new Event('hashchange'));
   check(page.query === 'kind:role' && view.showMessages && page.inside && document.documentElement.dataset.theme === 'dark', 'another link shows something else');
@@ -95,10 +121,10 @@ function selftest(page, opened) {
 }
 
 // How the page differs from what the simulator knew during the run, which a test has added to it.
-function compare(page, { samples, faults, responses, lines }) {
+function compare(page, { samples, faults, tickets, responses, lines }) {
   const { model, view } = page;
-  const wrong = { roles: [], 'existing leases': [], 'times left': [], faults: [], counts: [], filters: [] };
-  for (const { t, m, ppm, primary, leases } of samples) {
+  const wrong = { roles: [], 'existing leases': [], 'times left': [], TTLs: [], faults: [], holders: [], counts: [], 'zoomed counts': [], filters: [] };
+  for (const { t, m, ppm, primary, leases, ttls, applied } of samples) {
     const where = `member ${m} at ${seconds(t)}`;
     const role = model.members.get(m).roles.findLast((r) => r.from <= t)?.role;
     if ((role === 'primary') !== primary) wrong.roles.push(`${where} is drawn as ${role}`);
@@ -112,13 +138,24 @@ function compare(page, { samples, faults, responses, lines }) {
       const left = rate > 0 && leases[id] / rate < 1e19 ? leases[id] : drawn;
       const isSame = left == null ? drawn == null : drawn != null && Math.abs(drawn - left) < 1e6;
       if (id in leases && !isSame) wrong['times left'].push(`lease ${id} of ${where}: ${drawn} ns, not ${left}`);
+      const isLatest = primary && !samples.some((other) => other.t <= t && other.applied > applied);
+      if (id in leases && isLatest && !ttlsDuring(model.leases.get(id), t - 1, t).includes(ttls[id] * 1e6)) wrong.TTLs.push(`lease ${id} of ${where}`);
     }
   }
-  const bars = [];
-  view.bar = (b) => bars.push(`${b.what} ${b.from} ${b.to ?? null}`);
+  const bars = [], labels = [];
+  view.bar = (b, y) => bars.push({ ...b, y });
+  view.label = (words) => labels.push(words);
   page.show(0, model.end); view.paint();
-  delete view.bar;
-  wrong.faults = faults.map((of) => of.map(String).join(' ')).filter((of) => !bars.includes(of));
+  delete view.bar; delete view.label;
+  const isDrawn = ([what, from, to]) => bars.some((b) => b.what === what && b.from === from && b.last === (to ?? model.end));
+  const isCovered = (b) => bars.some((other) => other !== b && Math.abs(other.y - b.y) < BAR_ROW && other.from < b.last && b.from < other.last);
+  wrong.faults = [...faults.filter((of) => !isDrawn(of)), ...bars.filter(isCovered).map((b) => `${b.what} is covered`)];
+  // A client holds a lock with the token of its ticket in that lock's queue.
+  const hasTicket = (lock, token) => tickets.some((ticket) => ticket[0] === lock && ticket[1] === token);
+  for (const { name, holds = [] } of view.lanes) wrong.holders.push(...holds.filter(({ e }) => !hasTicket(name, e.token)).map(({ e }) => `${name} ${e.token}`));
+  const overlaps = (holds) => holds.some((one, i) => holds.slice(0, i).some((other) => one.from < other.to));
+  if (labels.some((words) => words.endsWith('a second holder')) !== [...model.locks.values()].some(overlaps)) wrong.holders.push('a second holder');
+  wrong['zoomed counts'] = zoomedCounts(page);
   const silent = (second) => model.events.filter((e) => e.k === 'bin' && e.t === second * SECOND)
     .flatMap((e) => Object.entries(e.counts)).reduce((sum, [what, count]) => sum + (what.startsWith('unacknowledged') ? count : 0), 0);
   for (const [second, [ok, bad]] of Object.entries(responses)) {
@@ -132,6 +169,20 @@ function compare(page, { samples, faults, responses, lines }) {
   }
   page.inside = false; page.search('');
   return wrong;
+}
+
+// Zooms to the end of each second with failures that one without follows, and looks for their colour after it.
+function zoomedCounts(page) {
+  const { model, view } = page, lane = view.lanes.find((of) => of.kind === 'herd');
+  const isLast = (b) => b.bad && !model.responses.get(b.t / SECOND + 1)?.bad && b.t + 2 * SECOND < model.end;
+  const isRed = (t) => {
+    const { data } = view.g.getImageData(view.x(t) * view.scale, lane.y * view.scale, 1, lane.height * view.scale);
+    return data.some((red, i) => i % 4 === 0 && `${[red, data[i + 1], data[i + 2]]}` === `${rgb(WRONG)}`);
+  };
+  return [...model.responses.values()].filter(isLast).filter((b) => {
+    page.show(b.t + 0.9 * SECOND, b.t + 1.9 * SECOND); view.paint();
+    return isRed(b.t + 1.47 * SECOND);
+  }).map((b) => `failures are drawn after ${seconds(b.t + SECOND)}`);
 }
 
 // The sum of all letters of some lines.

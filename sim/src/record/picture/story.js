@@ -33,7 +33,7 @@ function briefly(e) {
     case 'out': return e.kind === 'answer' ? 'responds' : e.kind;
     case 'agreed': return `log commit #${e.index}`;
     case 'apply': return `applies #${e.index}`;
-    case 'commit': return `commit #${e.index}`;
+    case 'commit': return `${kindOf(e)} #${e.index}`;
     case 'disk': return e.op === 'sync' ? `part ${e.part} synced` : e.op === 'cut' ? 'power cut' : e.op;
     case 'judge': return `${e.title} violated`;
     case 'client': return e.what === 'operation' ? e.w.slice(e.by.length + 2).slice(0, 32) : `${e.by}: ${e.what}`;
