@@ -74,7 +74,7 @@ coverage *ARGS:
 
 # runs the fuzz targets for FUZZ_SECONDS each, 60 by default, on the nightly toolchain (docs/internals/testing.md)
 fuzz-targets:
-    lessor/fuzz/run
+    dev/fuzz/run
 
 # injects random faults into three real processes under load (docs/internals/raft.md)
 torture rounds="200":
@@ -95,9 +95,9 @@ bench *ARGS:
     cargo bench --package lessor --all-features {{ ARGS }}
 
 # `--noisy` adds a cache-thrashing neighbour.
-# compares the core with etcd's lessor and a plain heap (lessor/peers/README.md)
+# compares the core with etcd's lessor and a plain heap (dev/peers/README.md)
 bench-peers *ARGS:
-    lessor/peers/run {{ ARGS }}
+    dev/peers/run {{ ARGS }}
 
 # measures the throughput and failover time of lessor-raft, and compares it with the last release (docs/reference/measurements.md)
 bench-cluster:

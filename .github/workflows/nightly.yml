@@ -106,7 +106,7 @@ jobs:
       - uses: actions/checkout@v6
       - uses: ./.github/actions/rust
       - run: rustup target add wasm32-unknown-unknown
-      - run: lessor/wasm/run
+      - run: dev/wasm/run
 
   # Checks the simulator against real etcd, real sockets and other allocators.
   reality:
@@ -177,7 +177,7 @@ jobs:
       - uses: actions/checkout@v6
       - uses: ./.github/actions/rust
       - run: rustup toolchain install nightly --profile minimal
-      - run: lessor/fuzz/run
+      - run: dev/fuzz/run
         env:
           FUZZ_SECONDS: 600
       - uses: actions/upload-artifact@v7

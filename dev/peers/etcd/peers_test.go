@@ -1,4 +1,4 @@
-// The Go side of `lessor/peers`: the workloads of src/bin/times.rs and src/bin/memory.rs on
+// The Go side of `dev/peers`: the workloads of src/bin/times.rs and src/bin/memory.rs on
 // etcd's lessor, with the same IDs, TTLs, order and sizes. It is copied into a copy of etcd's package `lease`,
 // whose clock cannot be set from outside: here all deadlines are moved instead.
 //

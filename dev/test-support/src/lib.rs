@@ -20,9 +20,9 @@ pub mod seeds;
 pub mod timing;
 
 // The simulator builds only with `--cfg madsim`, so the other crates' tests share these files instead of depending on it.
-#[path = "../../sim/src/model/harness.rs"]
+#[path = "../../../sim/src/model/harness.rs"]
 #[allow(dead_code, reason = "the simulator uses the rest")]
 mod harness;
-#[path = "../../sim/src/model/shell.rs"]
+#[path = "../../../sim/src/model/shell.rs"]
 #[allow(dead_code, reason = "the simulator uses the rest")]
 mod shell;

@@ -11,7 +11,7 @@ fn main() -> ExitCode {
             ExitCode::SUCCESS
         }
         Err(why) => {
-            eprintln!("lessor/peers: {why}");
+            eprintln!("dev/peers: {why}");
             ExitCode::FAILURE
         }
     }
