@@ -38,8 +38,9 @@ fn why_and_shrink_show_the_deciding_event() {
         let here = Directory::with(&[("a.toml", &text)]);
         let outputs =
             ["why a.toml --time 1h", "shrink a.toml -o b.toml --time 1h"].map(|it| here.sim(it, 1));
-        let shows =
-            |output: &String| output.lines().any(|it| it.starts_with("  |") && it.contains(event));
+        let shows = move |output: &String| {
+            output.lines().any(|it| it.starts_with("  |") && it.contains(event))
+        };
         outputs
             .into_iter()
             .filter(move |it| !shows(it))
