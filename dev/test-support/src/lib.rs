@@ -18,11 +18,3 @@ pub mod properties;
 pub mod seeds;
 #[cfg(feature = "timing")]
 pub mod timing;
-
-// The simulator builds only with `--cfg madsim`, so the other crates' tests share these files instead of depending on it.
-#[path = "../../../sim/src/model/harness.rs"]
-#[allow(dead_code, reason = "the simulator uses the rest")]
-mod harness;
-#[path = "../../../sim/src/model/shell.rs"]
-#[allow(dead_code, reason = "the simulator uses the rest")]
-mod shell;

@@ -4,9 +4,9 @@ use std::fmt::Debug;
 use std::ops::Range;
 use std::panic::{self, AssertUnwindSafe};
 
+use lessor_spec::harness::seeds::only_seed;
 use quickcheck::{Arbitrary, Gen};
 
-use crate::harness::only_seed;
 use crate::seeds;
 
 /// The result of a property for one input.

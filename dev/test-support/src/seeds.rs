@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use crate::harness::{SEEDS, chosen_seeds};
+use lessor_spec::harness::seeds::{SEEDS, chosen_seeds};
 
 /// The selected seeds, or else `default`.
 ///

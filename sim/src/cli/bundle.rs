@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use clap::Args;
+use lessor_spec::harness::shell::quote_path;
 use serde::{Deserialize, Serialize};
 use zip::write::SimpleFileOptions;
 use zip::{ZipArchive, ZipWriter};
@@ -19,7 +20,6 @@ use super::input::{as_seed, generate_or_load};
 use super::output::{BAD_INPUT, Heading, print_error};
 use super::target::{Kind, Target};
 use crate::model::file;
-use crate::model::shell::quote_path;
 use crate::scenario::{MOST_BYTES, Script, read_text};
 
 #[derive(Args)]

@@ -6,6 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use clap::Args;
+use lessor_spec::harness::seeds::Record;
+use lessor_spec::harness::shell::quote_path;
 
 use self::failures::FAILURES;
 pub(super) use self::failures::{Failures, SCENARIO, TIMELINE, keep, place};
@@ -19,8 +21,6 @@ use super::target::Target;
 use crate::campaign::pool::cores;
 use crate::campaign::seeds::{Plan, Tally, run_campaign};
 use crate::host::HANG_TIMEOUT;
-use crate::model::harness::Record;
-use crate::model::shell::quote_path;
 use crate::model::text;
 use crate::record::report::{Report, Verdict};
 use crate::scenario::Script;

@@ -5,11 +5,11 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use lessor_spec::harness::shell;
 
 use crate::campaign::EXPECTATION;
 use crate::cargo_config::{self, DEBUG_BUILD};
 use crate::host::Testbed;
-use crate::model::shell;
 use crate::record::report::Verdict;
 use crate::scenario::PartName;
 

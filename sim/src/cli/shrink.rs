@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
+use lessor_spec::harness::shell::quote_path;
 
 use crate::campaign::seeds::fingerprint;
 use crate::campaign::shrink::{Budget, Shortest, add_answers, shrink_failure};
@@ -24,7 +25,6 @@ use super::output::{INTERRUPTED, count, print, print_error, steps_after_shrink, 
 use super::progress::Progress;
 use super::target::{Kind, Target};
 use crate::model::file;
-use crate::model::shell::quote_path;
 
 #[derive(Args)]
 pub(crate) struct ShrinkArgs {

@@ -3,13 +3,11 @@
 
 pub mod clock;
 pub(crate) mod file;
-pub(crate) mod harness;
 mod host_data;
 mod metrics;
 pub(crate) mod queue;
 pub(crate) mod recipe;
 pub(crate) mod recovery;
-pub(crate) mod shell;
 mod state;
 mod store;
 pub(crate) mod text;

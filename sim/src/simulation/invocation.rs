@@ -8,9 +8,10 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use lessor_spec::harness::seeds::{self, SEEDS, SHRINK, cargo_arguments, only_seed};
+use lessor_spec::harness::shell::quote_path;
+
 use crate::cargo_config::{self, DEBUG_BUILD};
-use crate::model::harness::{self, SEEDS, SHRINK, cargo_arguments, only_seed};
-use crate::model::shell::quote_path;
 use crate::record::breakpoint::Breakpoint;
 
 pub(super) struct Invocation {
@@ -51,7 +52,7 @@ impl Invocation {
         let package_root = PathBuf::from(env::var_os("CARGO_MANIFEST_DIR").unwrap_or_default());
         let regressions = package_root
             .join(regressions.unwrap_or_else(|| Path::new("sim-regressions").join(&name)));
-        let chosen = harness::chosen_seeds()?;
+        let chosen = seeds::chosen_seeds()?;
         let replays_seed = chosen.as_ref().is_some_and(|it| it.end.saturating_sub(it.start) == 1);
         let time = time.filter(|_| chosen.is_none());
         let mut seeds = chosen.unwrap_or(seeds.start..time.map_or(seeds.end, |_| u64::MAX));
@@ -142,7 +143,7 @@ impl Invocation {
     }
 
     fn test_command(&self, arguments: &[String]) -> String {
-        harness::test_command(arguments, self.test.as_deref())
+        seeds::test_command(arguments, self.test.as_deref())
     }
 }
 

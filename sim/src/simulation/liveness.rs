@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::time::Duration;
 
+use lessor_spec::harness::seeds::Record;
+
 use super::failure::Failure;
 use super::job::{Checks, Job, Outcome};
 use super::runner::{Runner, warn};
-use crate::model::harness::Record;
 use crate::scenario::Script;
 use crate::world::{Severity, Warning};
 

@@ -6,6 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use lessor_spec::harness::seeds::Record;
+
 use super::failure::Failure;
 use super::invocation::Invocation;
 use super::isolation::Isolation;
@@ -15,7 +17,6 @@ use super::script::{Invariant, Question};
 use crate::campaign::moved_cuts::failing_variant;
 use crate::campaign::seeds::Tally;
 use crate::generate::{Calibration, Deployed, Plan};
-use crate::model::harness::Record;
 use crate::scenario::{Script, ScriptStep};
 use crate::world::Severity;
 

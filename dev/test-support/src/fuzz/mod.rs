@@ -12,13 +12,13 @@ use std::panic::{self, AssertUnwindSafe};
 use std::sync::Once;
 use std::time::{Duration, Instant};
 
+use lessor_spec::harness::seeds::{self, Record, SEEDS, SHRINK, chosen_seeds};
+use lessor_spec::harness::shell::quote_path;
 use proptest::strategy::{Just, Strategy, ValueTree as _};
 use proptest::test_runner::{Config, TestCaseError, TestError, TestRunner};
 
 use self::case::Step;
 pub use self::case::{Case, Offers, when};
-use crate::harness::{self, Record, SEEDS, SHRINK, chosen_seeds};
-use crate::shell::quote_path;
 
 mod case;
 
@@ -140,14 +140,14 @@ fn report<A: Copy + Debug + Eq>(
     for line in case.into_words() {
         let _ = writeln!(text, "  {line}");
     }
-    Ok(format!("{text}replay: {} {}", harness::only_seed(seed), replay_command(test)))
+    Ok(format!("{text}replay: {} {}", seeds::only_seed(seed), replay_command(test)))
 }
 
 /// The command that runs a test of this build. Another selection of packages would have other features, so if cargo's
 /// arguments are unknown, it names the test program.
 fn replay_command(test: &str) -> String {
-    match harness::cargo_arguments() {
-        Some(arguments) => harness::test_command(&arguments, Some(test)),
+    match seeds::cargo_arguments() {
+        Some(arguments) => seeds::test_command(&arguments, Some(test)),
         None => {
             format!("{} --exact {test}", quote_path(std::env::current_exe().unwrap_or_default()))
         }

@@ -1,11 +1,13 @@
-//! Members on a fake log, each checked against its specification. Not a stable API.
+//! What `lessor-sim` shares with the tests of the other crates, which cannot depend on it. Not a stable API.
 //!
-//! The harness decides nothing. Its caller (a property test, the exhaustive search or a fuzzer)
+//! A [`Group`] has members on a fake log, each checked against its specification. It decides nothing. Its caller (a property test, the exhaustive search or a fuzzer)
 //! owns the clocks and picks every [`Action`].
 
 mod group;
 mod log;
 mod node;
+pub mod seeds;
+pub mod shell;
 mod subject;
 
 pub use self::group::{Action, Group};

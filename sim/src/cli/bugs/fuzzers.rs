@@ -3,10 +3,11 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use lessor_spec::harness::seeds::SEEDS;
+
 use super::measure::Runner;
 use super::program::{LogFile, within_until};
 use crate::campaign::bank::{Bug, Figures};
-use crate::model::harness::SEEDS;
 
 /// The fuzzers' key in [`Figures::tests`].
 pub(super) const KIND: &str = "fuzzer";

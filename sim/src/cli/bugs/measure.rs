@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use lessor_spec::harness::seeds::SHRINK;
+
 use super::args::{BugsArgs, OURS};
 use super::bank::Bank;
 use super::fuzzers;
@@ -14,7 +16,6 @@ use super::search::{Found, Programs, Search};
 use super::simulation::Simulation;
 use super::workspace::Workspace;
 use crate::campaign::bank::{Bug, Figures};
-use crate::model::harness::SHRINK;
 use crate::scenario::Script;
 
 /// Runs one bank's simulations and tests in the workspace copy.

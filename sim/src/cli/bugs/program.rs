@@ -6,11 +6,11 @@ use std::process::{Command, Stdio};
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
+use lessor_spec::harness::seeds::{RESULTS, Record};
 use process_wrap::std::{CommandWrap, ProcessGroup};
 
 use crate::cli::interrupt::Interrupt;
 use crate::cli::output::INTERRUPTED;
-use crate::model::harness::{RESULTS, Record};
 
 /// The file that captures a program's standard output.
 pub(super) struct LogFile(pub(super) PathBuf);

@@ -5,13 +5,14 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use lessor_spec::harness::shell::quote_path;
+
 use crate::campaign::EXPECTATION;
 use crate::campaign::seeds::{Outcome, Tally, scenario_of};
 use crate::cli::Tool;
 use crate::cli::output::{Heading, count, next_steps, print_error, to_paste};
 use crate::host::Job;
 use crate::model::file;
-use crate::model::shell::quote_path;
 use crate::record::evidence::Evidence;
 use crate::record::picture::timeline;
 use crate::record::report::{Report, Verdict};

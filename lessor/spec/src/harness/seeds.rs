@@ -1,6 +1,4 @@
 //! How a seeded test learns its seeds, reports its result to a program, and names its replay command.
-//!
-//! `test-support` includes this file for the other crates' tests, so it may use only `std` and [`shell`](super::shell).
 #![expect(clippy::disallowed_methods, reason = "the environment is read outside the runs")]
 
 use std::env;
@@ -12,15 +10,15 @@ use std::path::Path;
 use super::shell::quote;
 
 /// The seeds to run: a count, or a range such as `100..200`.
-pub(crate) const SEEDS: &str = "LESSOR_SIM_SEEDS";
+pub const SEEDS: &str = "LESSOR_SIM_SEEDS";
 /// The seconds for shrinking a failure.
-pub(crate) const SHRINK: &str = "LESSOR_SIM_SHRINK";
+pub const SHRINK: &str = "LESSOR_SIM_SHRINK";
 /// The file to which each search appends its [`Record`].
-pub(crate) const RESULTS: &str = "LESSOR_SIM_RESULTS";
+pub const RESULTS: &str = "LESSOR_SIM_RESULTS";
 
 /// How a search over seeds has ended. It is one line of tab-separated fields, for `cargo sim bugs` and `.ci/release`.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Record {
+pub enum Record {
     Clean {
         seeds: u64,
     },
@@ -41,7 +39,7 @@ pub(crate) enum Record {
 
 impl Record {
     /// Appends the record to the file that the environment names, if any.
-    pub(crate) fn write(&self) -> Result<(), String> {
+    pub fn write(&self) -> Result<(), String> {
         let Some(path) = env::var_os(RESULTS) else { return Ok(()) };
         let file = File::options().append(true).create(true).open(&path);
         file.and_then(|mut file| file.write_all(self.to_line().as_bytes()))
@@ -49,7 +47,7 @@ impl Record {
     }
 
     /// The records of a file, without a last line that is still being written.
-    pub(crate) fn parse_all(text: &str) -> Vec<Self> {
+    pub fn parse_all(text: &str) -> Vec<Self> {
         text.split_inclusive('\n').filter_map(Self::parse).collect()
     }
 
@@ -82,7 +80,7 @@ impl Record {
 }
 
 /// The seeds that the environment selects, if it does.
-pub(crate) fn chosen_seeds() -> Result<Option<Range<u64>>, String> {
+pub fn chosen_seeds() -> Result<Option<Range<u64>>, String> {
     let Ok(text) = env::var(SEEDS) else { return Ok(None) };
     let (start, end) = text.split_once("..").unwrap_or(("0", &text));
     match (start.parse(), end.parse()) {
@@ -92,13 +90,13 @@ pub(crate) fn chosen_seeds() -> Result<Option<Range<u64>>, String> {
 }
 
 /// The assignment that selects one seed.
-pub(crate) fn only_seed(seed: u64) -> String {
+pub fn only_seed(seed: u64) -> String {
     format!("{SEEDS}={seed}..{}", seed.saturating_add(1))
 }
 
 /// Returns cargo's arguments before `--`, if cargo started this program and Linux's `/proc` shows them. The first may
 /// be an alias.
-pub(crate) fn cargo_arguments() -> Option<Vec<String>> {
+pub fn cargo_arguments() -> Option<Vec<String>> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     let parent = status.lines().find_map(|line| line.strip_prefix("PPid:"))?.trim();
     let line = std::fs::read_to_string(format!("/proc/{parent}/cmdline")).ok()?;
@@ -108,7 +106,7 @@ pub(crate) fn cargo_arguments() -> Option<Vec<String>> {
 }
 
 /// The command that runs a test with these arguments of cargo, and with the current `RUSTFLAGS`.
-pub(crate) fn test_command(arguments: &[String], test: Option<&str>) -> String {
+pub fn test_command(arguments: &[String], test: Option<&str>) -> String {
     let flags =
         env::var("RUSTFLAGS").map_or(String::new(), |it| format!("RUSTFLAGS={} ", quote(&it)));
     let arguments = Vec::from_iter(arguments.iter().map(|it| quote(it))).join(" ");

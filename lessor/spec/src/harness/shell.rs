@@ -3,7 +3,7 @@
 use std::path::Path;
 
 /// Quotes a word, if necessary.
-pub(crate) fn quote(word: &str) -> String {
+pub fn quote(word: &str) -> String {
     let is_safe = |c: char| c.is_ascii_alphanumeric() || "_-./:,+@".contains(c);
     if !word.is_empty() && word.chars().all(is_safe) {
         return word.to_owned();
@@ -12,14 +12,14 @@ pub(crate) fn quote(word: &str) -> String {
 }
 
 /// Quotes a path, and keeps it from being parsed as a flag or a seed.
-pub(crate) fn quote_path(path: impl AsRef<Path>) -> String {
+pub fn quote_path(path: impl AsRef<Path>) -> String {
     let path = path.as_ref().to_string_lossy();
     let prefix = if path.starts_with('-') || seed(&path).is_ok() { "./" } else { "" };
     quote(&format!("{prefix}{path}"))
 }
 
 /// Parses a seed, in decimal or hexadecimal.
-pub(crate) fn seed(text: &str) -> Result<u64, String> {
+pub fn seed(text: &str) -> Result<u64, String> {
     let (digits, radix) = text.strip_prefix("0x").map_or((text, 10), |digits| (digits, 16));
     // `from_str_radix` also accepts a sign.
     let number = u64::from_str_radix(digits, radix).ok().filter(|_| !digits.starts_with('+'));
