@@ -157,8 +157,6 @@ pub enum Kind<'a> {
         leases: usize,
         /// The count at the previous scan.
         before: usize,
-        /// Always false: the audit checks that deletions finish.
-        overdue: bool,
     },
     /// The host's keys do not match the leases.
     KeysWrong {

@@ -23,17 +23,17 @@ use crate::model::{Applied, Difference, Metrics, State};
 #[non_exhaustive]
 pub enum Fact<'a> {
     /// The log committed an entry.
-    Agreed {
+    EntryCommitted {
         entry: &'a Entry,
         /// The entry's effect on the model.
         applied: &'a Applied,
     },
     /// The cluster was restored from a backup. The surviving entries are committed again.
-    BeganAnew,
+    Restored,
     /// A standalone member lost the entries that had not reached its store.
-    Vanished { after: LogIndex },
+    EntriesLost { after: LogIndex },
     /// A member loaded its store.
-    Opened {
+    StoreOpened {
         /// The store's contents.
         stored: &'a Stored,
         /// The first difference from the log's state at the same index: `Some(None)` if they match,
@@ -43,21 +43,21 @@ pub enum Fact<'a> {
         rotten: bool,
     },
     /// A member's store could not be read.
-    Unreadable,
+    StoreUnreadable,
     /// A member rejected its corrupt store.
-    Refused,
+    StoreRejected,
     /// A member's disk was replaced.
-    Replaced,
+    DiskReplaced,
     /// A member installed a snapshot.
-    Installed,
+    SnapshotInstalled,
     /// A member applied an entry in memory.
-    Applied {
+    EntryApplied {
         entry: &'a Entry,
         /// The entry's effect on the model.
         applied: &'a Applied,
     },
     /// A member's applied index and digest, after a start or an input.
-    Stands { applied: LogIndex, digest: Digest },
+    DigestReported { applied: LogIndex, digest: Digest },
     /// A member was promoted.
     Promoted {
         /// Whether the member was already primary.
@@ -68,7 +68,7 @@ pub enum Fact<'a> {
     /// A member was demoted, or its process exited.
     Demoted,
     /// A member's process exited.
-    Gone,
+    ProcessExited,
     /// A keep-alive guard's event.
     Guard {
         /// The lease, which no other client renews.
@@ -78,20 +78,20 @@ pub enum Fact<'a> {
     /// A member was elected for a term.
     Elected { term: Term, leader: MemberId },
     /// A custom log delivered an entry other than the next to commit.
-    Handed {
+    EntryMisdelivered {
         entry: &'a Entry,
         /// The entry committed at its index; `None` if there is none, or after a gap.
         agreed: Option<&'a Entry>,
     },
     /// The log notified a member that it leads `term`.
-    Leads { term: Term },
+    LeadershipAnnounced { term: Term },
     /// A member's timer fired.
-    Timer {
+    TimerFired {
         /// Whether the timer is spinning: due again immediately, without any work done.
         idle: bool,
     },
     /// A member's state after an input, if it has few leases or was just promoted or demoted.
-    After {
+    InputHandled {
         /// The member's leases.
         records: &'a [LeaseRecord],
         /// Each lease's deadline, if it has one.
@@ -105,49 +105,49 @@ pub enum Fact<'a> {
     /// A member expired a batch of leases.
     Expired { batch: &'a ExpiredBatch },
     /// A member received a request.
-    Came {
+    RequestReceived {
         /// Identifies the response.
         ticket: Ticket,
         request: &'a Request,
     },
     /// Subscriber backpressure started or ended.
-    Held {
+    BackpressureChanged {
         /// Whether expired batches must wait.
         hold: bool,
     },
     /// A subscriber received an expired batch from a member, or a notice that it missed some.
-    Heard {
+    BatchReceived {
         /// The index of the step that subscribed.
         subscriber: usize,
         batch: &'a Result<ExpiredBatch, Missed>,
     },
     /// A subscriber received a notice that it missed batches.
-    Missed,
+    BatchesMissed,
     /// A subscriber received a batch, and no other subscriber is stalled.
-    Taken,
+    SubscribersCaughtUp,
     /// A subscription ended while its engine was running.
     StreamEnded,
     /// A member decided a response, to be sent once the state it depends on is durable.
-    Decided { ticket: Ticket, answer: &'a Result<Response, RequestError> },
+    ResponseDecided { ticket: Ticket, answer: &'a Result<Response, RequestError> },
     /// A member received the cancellation of a request.
-    Forgot { ticket: Ticket },
+    RequestCancelled { ticket: Ticket },
     /// A member began a graceful stop, and admits no more requests.
     Stopping,
     /// A renew waits for the revoke of its lease.
-    Waits { ticket: Ticket },
+    RenewWaiting { ticket: Ticket },
     /// A request is in flight to a member.
-    Sent { call: u64, request: &'a Request },
+    RequestInFlight { call: u64, request: &'a Request },
     /// A call to a member ended.
-    Left {
+    CallEnded {
         call: u64,
         request: &'a Request,
         /// Whether the call's outcome is unknown: the request may never have been admitted.
         unknown: bool,
     },
     /// A member relayed the leader's response to a forwarded request.
-    BroughtBack { request: &'a Request, answer: &'a Result<Response, RequestError> },
+    ResponseRelayed { request: &'a Request, answer: &'a Result<Response, RequestError> },
     /// A client timed out and cancelled its request.
-    GivenUp { call: u64, request: &'a Request },
+    CallTimedOut { call: u64, request: &'a Request },
     /// A member or its engine stopped gracefully.
     Stopped {
         /// An admitted request that lacks a response.
@@ -158,7 +158,7 @@ pub enum Fact<'a> {
     /// A CPU-starved engine was scheduled.
     Scheduled,
     /// A member decided on a successful response.
-    Served {
+    RequestServed {
         request: &'a Request,
         /// The request's timestamp, on the member's clock.
         asked: Instant,
@@ -167,7 +167,7 @@ pub enum Fact<'a> {
         response: &'a Response,
     },
     /// A member submitted a transaction to its store. All earlier transactions are durable.
-    Commit {
+    TransactionSubmitted {
         transaction: &'a Transaction,
         /// The revokes among the log entries that the transaction covers, in order.
         revoked: &'a [(LeaseId, Vec<lessor::Item>)],
@@ -177,25 +177,22 @@ pub enum Fact<'a> {
         difference: Option<Difference>,
     },
     /// A commit returned: everything up to this index must be durable.
-    Durable { applied: LogIndex },
+    TransactionDurable { applied: LogIndex },
     /// A write to the store or log failed, and may be lost.
     WriteFailed,
     /// A host scanned its keys.
-    KeysLeft {
-        /// Always false: the audit checks that deletions finish.
-        overdue: bool,
-    },
+    KeysScanned,
     /// A host's keys do not match the leases.
     KeysWrong { what: &'a str, lease: Option<LeaseId> },
     /// A host's data was compared with its commands in the log.
     DataCompared { differs: bool },
     /// A member's last transaction was submitted to its store a second time.
-    Repeated {
+    TransactionRepeated {
         /// Whether the store rejected the duplicate.
         refused: bool,
     },
     /// A member sent a response.
-    Told {
+    ResponseSent {
         ticket: Ticket,
         /// Whether the request was pending.
         asked: bool,
@@ -205,23 +202,23 @@ pub enum Fact<'a> {
         durable: LogIndex,
     },
     /// An output was compared with that of a twin: a copy of the member with the same inputs.
-    Twin {
+    TwinCompared {
         /// A description of the difference, if any.
         differs: Option<String>,
         /// The lease concerned, if any.
         lease: Option<LeaseId>,
     },
     /// A recording of a member was replayed.
-    Recorded {
+    RecordingReplayed {
         /// How the replay differs from the run, if it does.
         differs: Option<String>,
     },
     /// A member deviated from its specification, and no other property failed.
     Deviated(&'a Deviation),
     /// A client sent a request.
-    Asked { request: &'a Request },
+    RequestSent { request: &'a Request },
     /// A client received a definite response.
-    Answered {
+    ResponseReceived {
         request: &'a Request,
         /// When the request was sent, in true time.
         began: Duration,
@@ -230,14 +227,14 @@ pub enum Fact<'a> {
         answer: &'a Result<Response, RequestError>,
     },
     /// A member with forwarding enabled responded.
-    Forwards {
+    ForwarderResponded {
         request: &'a Request,
         /// Whether the member forwarded this request.
         taken: bool,
         answer: &'a Result<Response, RequestError>,
     },
     /// A member's reported metrics, with lower and upper bounds for each.
-    Shows { shown: &'a Metrics, least: &'a Metrics, most: &'a Metrics },
+    MetricsReported { shown: &'a Metrics, least: &'a Metrics, most: &'a Metrics },
     /// The code under test panicked.
     Panicked {
         /// The panic's location and message.
@@ -256,10 +253,6 @@ pub struct End {
     pub connected: Vec<MemberId>,
     /// Whether a majority is up and connected, so that liveness properties apply.
     pub owed: bool,
-    /// Always empty: a member that hangs while starting or stopping fails the run before its end.
-    pub unsettled: Vec<MemberId>,
-    /// Always `None`: overdue deletions fail the run before its end.
-    pub with_old_keys: Option<MemberId>,
     /// When the last fault that affected the connected majority ended, including the operations that the fault delayed.
     pub stable_since: Duration,
     /// The number of injected proposal losses.

@@ -20,7 +20,7 @@ impl Checker for Quota {
     }
 
     fn on_fact(&mut self, scene: &Scene<'_>, fact: &Fact<'_>) -> Check {
-        let Fact::Agreed { .. } = fact else { return Check::skip() };
+        let Fact::EntryCommitted { .. } = fact else { return Check::skip() };
         let leases = scene.state.leases.len();
         if Some(leases) <= self.0 { Check::pass() } else { Check::fail("fewer leases", leases) }
     }

@@ -217,7 +217,7 @@ impl World {
     /// A member's host has scanned its keys, and has yet to delete those of `leases` leases.
     pub(crate) fn keys_remaining(&mut self, member: MemberId, leases: usize) {
         let before = self.machines.storage_mut(member).set_undeleted_leases(leases);
-        self.emit(Some(member), Kind::KeysLeft { leases, before, overdue: false });
+        self.emit(Some(member), Kind::KeysLeft { leases, before });
     }
 
     /// A member's store reports how many leases have items that it could not delete.

@@ -13,10 +13,10 @@ pub(super) struct Backpressure(BTreeMap<MemberId, Instant>);
 impl Backpressure {
     pub(super) fn note(&mut self, scene: &Scene<'_>, fact: &Fact<'_>) {
         match fact {
-            Fact::Held { hold: true } => {
+            Fact::BackpressureChanged { hold: true } => {
                 self.0.entry(scene.member).or_insert(scene.latest);
             }
-            Fact::Held { hold: false } | Fact::Opened { .. } => {
+            Fact::BackpressureChanged { hold: false } | Fact::StoreOpened { .. } => {
                 self.0.remove(&scene.member);
             }
             _ => {}

@@ -17,7 +17,9 @@ use crate::model::{Metric, Metrics};
 pub(super) struct Conformance;
 
 impl FactCheck for Conformance {
-    wants!(Deviated Panicked Recorded Shows Stands Timer Twin);
+    wants!(
+        Deviated DigestReported MetricsReported Panicked RecordingReplayed TimerFired TwinCompared
+    );
 
     fn observe(
         &mut self,
@@ -26,21 +28,23 @@ impl FactCheck for Conformance {
         checks: &mut Judgements,
     ) -> Result<(), Finding> {
         match fact {
-            Fact::Twin { differs: None, .. } => checks.pass(&[PropertyDef::S12]),
-            Fact::Twin { differs: Some(what), lease } => {
+            Fact::TwinCompared { differs: None, .. } => checks.pass(&[PropertyDef::S12]),
+            Fact::TwinCompared { differs: Some(what), lease } => {
                 Err(Finding::new(PropertyDef::S12, what.clone()).about(*lease))
             }
-            Fact::Timer { idle: true } => {
+            Fact::TimerFired { idle: true } => {
                 let what = "expected an idle timer to advance, but it is due again immediately";
                 Err(Finding::new(PropertyDef::S12, what.to_owned()))
             }
-            Fact::Stands { .. } => checks.pass(&[PropertyDef::S15]),
+            Fact::DigestReported { .. } => checks.pass(&[PropertyDef::S15]),
             Fact::Panicked { what } => Err(Finding::new(PropertyDef::S15, (*what).to_owned())),
-            Fact::Recorded { differs: None } => checks.pass(&[PropertyDef::S21]),
-            Fact::Recorded { differs: Some(what) } => {
+            Fact::RecordingReplayed { differs: None } => checks.pass(&[PropertyDef::S21]),
+            Fact::RecordingReplayed { differs: Some(what) } => {
                 Err(Finding::new(PropertyDef::S21, what.clone()))
             }
-            Fact::Shows { shown, least, most } => check_metrics(shown, least, most, checks),
+            Fact::MetricsReported { shown, least, most } => {
+                check_metrics(shown, least, most, checks)
+            }
             Fact::Deviated(deviation) => Err(Finding::from(*deviation)),
             _ => Ok(()),
         }
@@ -100,7 +104,7 @@ mod tests {
     #[test]
     fn canary_panic() {
         let mut history = History::<Conformance>::default();
-        let stands = Fact::Stands { applied: LogIndex(0), digest: Digest::default() };
+        let stands = Fact::DigestReported { applied: LogIndex(0), digest: Digest::default() };
         assert_eq!(history.check(stands), Ok(Checked::Holds));
         let panicked = history.check(Fact::Panicked { what: "panicked at lessor.rs:1: no" });
         assert_eq!(panicked.map_err(|broken| broken.property), Err(PropertyDef::S15));
@@ -109,17 +113,21 @@ mod tests {
     #[test]
     fn canary_twin_output_differs() {
         let mut history = History::<Conformance>::default();
-        assert_eq!(history.check(Fact::Twin { differs: None, lease: None }), Ok(Checked::Holds));
+        assert_eq!(
+            history.check(Fact::TwinCompared { differs: None, lease: None }),
+            Ok(Checked::Holds)
+        );
         let differs = Some("expected no output, like its twin".to_owned());
-        let other = history.check(Fact::Twin { differs, lease: LeaseId::new(7) });
+        let other = history.check(Fact::TwinCompared { differs, lease: LeaseId::new(7) });
         assert_eq!(other.map_err(|broken| broken.property), Err(PropertyDef::S12));
     }
 
     #[test]
     fn canary_recording_replay_differs() {
         let mut history = History::<Conformance>::default();
-        assert_eq!(history.check(Fact::Recorded { differs: None }), Ok(Checked::Holds));
-        let lacks = history.check(Fact::Recorded { differs: Some("it has 8 of 9".to_owned()) });
+        assert_eq!(history.check(Fact::RecordingReplayed { differs: None }), Ok(Checked::Holds));
+        let lacks =
+            history.check(Fact::RecordingReplayed { differs: Some("it has 8 of 9".to_owned()) });
         assert_eq!(lacks.map_err(|broken| broken.property), Err(PropertyDef::S21));
     }
 
@@ -133,7 +141,7 @@ mod tests {
             most[Metric::Revoked] = 3.0;
             let mut metrics = least;
             metrics[Metric::Revoked] = shown;
-            let fact = Fact::Shows { shown: &metrics, least: &least, most: &most };
+            let fact = Fact::MetricsReported { shown: &metrics, least: &least, most: &most };
             history.check(fact).map_err(|broken| (broken.property, broken.what))
         };
         let wrong = |what: &str| {
@@ -148,9 +156,9 @@ mod tests {
     #[test]
     fn canary_timer_spins() {
         let mut history = History::<Conformance>::default();
-        history.holds(Fact::Timer { idle: false });
+        history.holds(Fact::TimerFired { idle: false });
         assert_eq!(
-            history.check(Fact::Timer { idle: true }).unwrap_err().property,
+            history.check(Fact::TimerFired { idle: true }).unwrap_err().property,
             PropertyDef::S12
         );
     }

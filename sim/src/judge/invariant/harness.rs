@@ -110,7 +110,7 @@ impl<I: FactCheck> History<I> {
     /// The property violated, if the member handles an input at this time.
     pub(crate) fn verdict_at(&mut self, millis: u64) -> Option<PropertyDef> {
         self.at(millis);
-        let stands = Fact::Stands { applied: LogIndex(0), digest: Digest::default() };
+        let stands = Fact::DigestReported { applied: LogIndex(0), digest: Digest::default() };
         self.check(stands).err().map(|broken| broken.property)
     }
 
@@ -118,8 +118,8 @@ impl<I: FactCheck> History<I> {
     pub(crate) fn try_log(&mut self, index: u64, command: Command) -> Result<Checked, Broken> {
         let entry = entry(index, command);
         let applied = self.state().apply(&entry);
-        let agreed = self.check(Fact::Agreed { entry: &entry, applied: &applied })?;
-        let checks = self.check(Fact::Applied { entry: &entry, applied: &applied })?;
+        let agreed = self.check(Fact::EntryCommitted { entry: &entry, applied: &applied })?;
+        let checks = self.check(Fact::EntryApplied { entry: &entry, applied: &applied })?;
         Ok(if agreed == Checked::Holds { agreed } else { checks })
     }
 

@@ -84,7 +84,7 @@ impl Oracle {
         self.local_log_is_durable(now, stored);
         let after = if self.may_replay() { self.agreed.applied } else { stored };
         self.log.retain(|entry| entry.index <= after);
-        self.check_fact(now, member, clock, &Fact::Vanished { after });
+        self.check_fact(now, member, clock, &Fact::EntriesLost { after });
     }
 
     /// Resets a member's model to the state from which it starts.
@@ -144,11 +144,11 @@ impl Oracle {
             recoverable: persisted,
             ..MemberModel::default()
         };
-        self.check_fact(now, member, clock, &Fact::Opened { stored, difference, rotten });
+        self.check_fact(now, member, clock, &Fact::StoreOpened { stored, difference, rotten });
         let applied = stored.applied;
         let digest = stored.digest;
         let before = self.findings.len();
-        self.check_fact(now, member, clock, &Fact::Stands { applied, digest });
+        self.check_fact(now, member, clock, &Fact::DigestReported { applied, digest });
         self.describe_difference(before, member, &stored.snapshot);
     }
 
@@ -179,7 +179,7 @@ impl Oracle {
         match input {
             MemberInput::Role(Role::Leader { barrier, term }) => {
                 model.barrier = *barrier;
-                self.check_fact(now, member, clock, &Fact::Leads { term: *term });
+                self.check_fact(now, member, clock, &Fact::LeadershipAnnounced { term: *term });
             }
             MemberInput::Request { ticket, request } => {
                 model.pending.insert(*ticket, (now, clock, request.clone()));
@@ -187,7 +187,12 @@ impl Oracle {
                     model.refresh(*id);
                 }
                 let barrier = model.barrier;
-                self.check_fact(now, member, clock, &Fact::Came { ticket: *ticket, request });
+                self.check_fact(
+                    now,
+                    member,
+                    clock,
+                    &Fact::RequestReceived { ticket: *ticket, request },
+                );
                 let model = self.model(member);
                 if *request == Request::Promote && model.primary {
                     // The clock has advanced since the request was sent.
@@ -209,7 +214,7 @@ impl Oracle {
                 {
                     state.apply(entry);
                 }
-                self.check_fact(now, member, clock, &Fact::Installed);
+                self.check_fact(now, member, clock, &Fact::SnapshotInstalled);
             }
             MemberInput::Persisted(applied) => {
                 model.persisted = *applied;
@@ -221,17 +226,22 @@ impl Oracle {
                     self.local_log_is_durable(now, *applied);
                 }
                 if !self.may_replay() {
-                    self.check_fact(now, member, clock, &Fact::Durable { applied: *applied });
+                    self.check_fact(
+                        now,
+                        member,
+                        clock,
+                        &Fact::TransactionDurable { applied: *applied },
+                    );
                 }
             }
             MemberInput::Forget(ticket) => {
                 model.pending.remove(ticket);
                 model.decided.remove(ticket);
                 model.queued -= model.queued_of.remove(ticket).unwrap_or_default();
-                self.check_fact(now, member, clock, &Fact::Forgot { ticket: *ticket });
+                self.check_fact(now, member, clock, &Fact::RequestCancelled { ticket: *ticket });
             }
             MemberInput::HoldExpired(hold) => {
-                self.check_fact(now, member, clock, &Fact::Held { hold: *hold });
+                self.check_fact(now, member, clock, &Fact::BackpressureChanged { hold: *hold });
             }
             // `after_input` sees how much was applied.
             MemberInput::Committed(_) | MemberInput::GoOn => {}
@@ -323,7 +333,12 @@ impl Oracle {
                     self.check_fact(now, id, clock, &Fact::Expired { batch });
                 }
                 Output::Answer { ticket, answer: answer @ Ok(response) } => {
-                    self.check_fact(now, id, clock, &Fact::Decided { ticket: *ticket, answer });
+                    self.check_fact(
+                        now,
+                        id,
+                        clock,
+                        &Fact::ResponseDecided { ticket: *ticket, answer },
+                    );
                     let applied = member.applied();
                     let model = self.model(id);
                     let asked = model.pending.get(ticket).cloned();
@@ -334,16 +349,21 @@ impl Oracle {
                         }
                         let speaks_of = model.pending_changes.of(request, response, applied);
                         model.decided.insert(*ticket, speaks_of);
-                        let served = Fact::Served { request, asked, came, response };
+                        let served = Fact::RequestServed { request, asked, came, response };
                         self.check_fact(now, id, clock, &served);
                         self.check_lock(now, id, came, request);
                     }
                 }
                 Output::Answer { ticket, answer: answer @ Err(_) } => {
-                    self.check_fact(now, id, clock, &Fact::Decided { ticket: *ticket, answer });
+                    self.check_fact(
+                        now,
+                        id,
+                        clock,
+                        &Fact::ResponseDecided { ticket: *ticket, answer },
+                    );
                 }
                 Output::Waits(ticket) => {
-                    self.check_fact(now, id, clock, &Fact::Waits { ticket: *ticket });
+                    self.check_fact(now, id, clock, &Fact::RenewWaiting { ticket: *ticket });
                 }
                 Output::Propose(_)
                 | Output::Confirm(_)
@@ -366,7 +386,7 @@ impl Oracle {
             if self.model(id).specification.is_some() {
                 self.checks.add_one(PropertyDef::SPEC);
             }
-            self.check_fact(now, id, clock, &Fact::Stands { applied, digest });
+            self.check_fact(now, id, clock, &Fact::DigestReported { applied, digest });
         }
         if self.findings.len() > before {
             self.describe_difference(before, id, &member.lessor().snapshot());
@@ -405,7 +425,7 @@ impl Oracle {
             spin.reset();
             false
         };
-        self.check_fact(now, id, clock, &Fact::Timer { idle });
+        self.check_fact(now, id, clock, &Fact::TimerFired { idle });
     }
 
     /// Advances the member's model to `applied`.
@@ -420,7 +440,7 @@ impl Oracle {
             let model = self.model(member);
             model.note_applied(entry, &applied);
             model.metrics.applied(entry, &applied);
-            self.check_fact(now, member, clock, &Fact::Applied { entry, applied: &applied });
+            self.check_fact(now, member, clock, &Fact::EntryApplied { entry, applied: &applied });
         }
     }
 
@@ -431,7 +451,7 @@ impl Oracle {
                 now,
                 member,
                 Instant::ZERO,
-                &Fact::Recorded { differs: recording.replay() },
+                &Fact::RecordingReplayed { differs: recording.replay() },
             );
         }
     }
@@ -449,7 +469,12 @@ impl Oracle {
         // Index work is due immediately, on any member.
         let timer = lessor.poll_timeout().is_some_and(|at| at > Instant::ZERO);
         let primary = member.is_primary();
-        self.check_fact(now, id, clock, &Fact::After { records, deadlines, timer, primary, items });
+        self.check_fact(
+            now,
+            id,
+            clock,
+            &Fact::InputHandled { records, deadlines, timer, primary, items },
+        );
         self.model(id).inspected = Some(inspected);
     }
 
@@ -484,7 +509,7 @@ impl Oracle {
             let lease = differs
                 .as_ref()
                 .and_then(|_| twin_output.as_ref().and_then(lease_of).or_else(|| lease_of(output)));
-            self.check_fact(now, member, clock, &Fact::Twin { differs, lease });
+            self.check_fact(now, member, clock, &Fact::TwinCompared { differs, lease });
         }
         match output {
             Output::Commit(transaction) => {
@@ -511,7 +536,8 @@ impl Oracle {
                 let difference = model.store.compare(&model.durable, &leases, &items);
                 let revoked = &*revoked;
                 let deletes = &*deletes;
-                let commit = Fact::Commit { transaction, revoked, deletes, difference };
+                let commit =
+                    Fact::TransactionSubmitted { transaction, revoked, deletes, difference };
                 self.check_fact(now, member, clock, &commit);
             }
             Output::Answer { ticket, answer } => {
@@ -519,12 +545,17 @@ impl Oracle {
                 let decided = model.decided.remove(ticket);
                 if decided.is_some() && answer.is_err() {
                     // The member has replaced the success with an error.
-                    self.check_fact(now, member, clock, &Fact::Decided { ticket: *ticket, answer });
+                    self.check_fact(
+                        now,
+                        member,
+                        clock,
+                        &Fact::ResponseDecided { ticket: *ticket, answer },
+                    );
                 }
                 let speaks_of = decided.filter(|_| answer.is_ok());
                 let model = self.model(member);
                 let asked = model.pending.remove(ticket);
-                let told = Fact::Told {
+                let told = Fact::ResponseSent {
                     ticket: *ticket,
                     asked: asked.is_some(),
                     speaks_of: speaks_of.unwrap_or_default(),

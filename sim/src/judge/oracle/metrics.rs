@@ -113,6 +113,6 @@ impl Oracle {
         }
         let least = &least;
         let most = &most;
-        self.check_fact(now, member, clock, &Fact::Shows { shown, least, most });
+        self.check_fact(now, member, clock, &Fact::MetricsReported { shown, least, most });
     }
 }

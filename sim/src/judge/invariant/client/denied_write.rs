@@ -118,12 +118,12 @@ impl Checker for DeniedWrite {
 
     fn on_fact(&mut self, scene: &Scene<'_>, fact: &Fact<'_>) -> Check {
         match fact {
-            Fact::Asked { request } => {
+            Fact::RequestSent { request } => {
                 if let Some(write) = Write::of(request) {
                     self.writes.entry(write).or_default().sent += 1;
                 }
             }
-            Fact::Answered { request, answer: answer @ Err(error), .. }
+            Fact::ResponseReceived { request, answer: answer @ Err(error), .. }
                 if *error != RequestError::Unknown =>
             {
                 if let Some(counts) = Write::of(request).and_then(|it| self.writes.get_mut(&it)) {
@@ -132,7 +132,7 @@ impl Checker for DeniedWrite {
                     return counts.check().with_lease(request.lease());
                 }
             }
-            Fact::Agreed { entry, applied } if self.restored_at != Some(scene.now) => {
+            Fact::EntryCommitted { entry, applied } if self.restored_at != Some(scene.now) => {
                 let write =
                     entry.proposal.as_ref().and_then(|it| self.effect(it, applied, scene.state));
                 if let Some(counts) = write.and_then(|write| self.writes.get_mut(&write)) {
@@ -142,7 +142,7 @@ impl Checker for DeniedWrite {
             }
             Fact::Expired { batch } => self.expired.extend(&batch.leases),
             Fact::Promoted { .. } => self.sees_expiry = true,
-            Fact::BeganAnew => {
+            Fact::Restored => {
                 // Terms are reused after a restore.
                 self.generated.clear();
                 self.restored_at = Some(scene.now);
@@ -165,15 +165,15 @@ mod tests {
         let mut run = Observed::new(DeniedWrite::default());
         let request = &Request::Grant { id: Some(lease(7)), ttl: Ttl::from_secs(1) };
         for _ in 0..sent {
-            run.fact(&Fact::Asked { request });
+            run.fact(&Fact::RequestSent { request });
         }
         let entry = &entry(1, granted(7, 1_000));
         let applied = &run.state.apply(entry);
         let began = Duration::ZERO;
         let answer = &Err(error);
         let mut facts = [
-            Fact::Answered { request, began, sent: began, answer },
-            Fact::Agreed { entry, applied },
+            Fact::ResponseReceived { request, began, sent: began, answer },
+            Fact::EntryCommitted { entry, applied },
         ];
         facts.rotate_left(commits_first.into());
         facts.iter().any(|fact| run.fact(fact))

@@ -49,7 +49,10 @@ struct GuardModel {
 }
 
 impl FactCheck for KeepAlive {
-    wants!(BroughtBack Came Decided Ended Forgot Gone Guard Left Opened Scheduled Sent Told);
+    wants!(
+        CallEnded Ended Guard ProcessExited RequestCancelled RequestInFlight RequestReceived
+        ResponseDecided ResponseRelayed ResponseSent Scheduled StoreOpened
+    );
 
     fn observe(
         &mut self,
@@ -59,14 +62,14 @@ impl FactCheck for KeepAlive {
     ) -> Result<(), Finding> {
         match fact {
             Fact::Guard { lease, news } => return self.handle_guard(scene, *lease, *news, checks),
-            Fact::Sent { call, request: Request::Renew { id } } => {
+            Fact::RequestInFlight { call, request: Request::Renew { id } } => {
                 self.others.insert((*id, scene.member), *call);
             }
-            Fact::Left { call, request: Request::Renew { id }, .. } => {
+            Fact::CallEnded { call, request: Request::Renew { id }, .. } => {
                 let of_lease = (*id, MemberId(0))..=(*id, MemberId(u64::MAX));
                 self.others.extract_if(of_lease, |_, other| other == call).for_each(drop);
             }
-            Fact::Came { ticket, request: Request::Renew { id } } => {
+            Fact::RequestReceived { ticket, request: Request::Renew { id } } => {
                 if self.others.remove(&(*id, scene.member)).is_some() {
                     return Ok(());
                 }
@@ -85,7 +88,7 @@ impl FactCheck for KeepAlive {
                     self.renews.insert((scene.member, *ticket), *id);
                 }
             }
-            Fact::Decided { ticket, answer } => {
+            Fact::ResponseDecided { ticket, answer } => {
                 if let Some(id) = self.renews.get(&(scene.member, *ticket))
                     && let Some(guard) = self.guards.get_mut(id)
                     && guard.of == scene.member
@@ -93,7 +96,7 @@ impl FactCheck for KeepAlive {
                     guard.decided(scene.now, *ticket, answer);
                 }
             }
-            Fact::Told { ticket, .. } => {
+            Fact::ResponseSent { ticket, .. } => {
                 if let Some(id) = self.renews.remove(&(scene.member, *ticket))
                     && let Some(guard) = self.guards.get_mut(&id)
                     && guard.of == scene.member
@@ -106,7 +109,7 @@ impl FactCheck for KeepAlive {
                     }
                 }
             }
-            Fact::BroughtBack { request: Request::Renew { id }, answer } => {
+            Fact::ResponseRelayed { request: Request::Renew { id }, answer } => {
                 if let Some(guard) = self.guards.get_mut(id)
                     && guard.of == scene.member
                     && let Some(sent) = guard.forwarded
@@ -117,10 +120,10 @@ impl FactCheck for KeepAlive {
                     }
                 }
             }
-            Fact::Forgot { ticket } => {
+            Fact::RequestCancelled { ticket } => {
                 self.renews.remove(&(scene.member, *ticket));
             }
-            Fact::Gone => {
+            Fact::ProcessExited => {
                 self.renews.retain(|(member, _), _| *member != scene.member);
                 for guard in self.guards.values_mut().filter(|guard| guard.of == scene.member) {
                     guard.engine_ended.get_or_insert(scene.now);
@@ -132,7 +135,7 @@ impl FactCheck for KeepAlive {
                     guard.engine_ended = guard.engine_ended.map(|_| scene.now);
                 }
             }
-            Fact::Opened { .. } | Fact::Ended { .. } => {
+            Fact::StoreOpened { .. } | Fact::Ended { .. } => {
                 for (id, guard) in self.guards.iter().filter(|(_, guard)| guard.is_established) {
                     guard.check_overdue_loss(scene, *id)?;
                 }
@@ -340,13 +343,13 @@ mod tests {
     fn renews(history: &mut History<KeepAlive>, ticket: Ticket, sent: u64, acknowledged: u64) {
         history.at(sent);
         guard_event(history, GuardNews::Looks).expect("the lease is live");
-        history.holds(Fact::Came { ticket, request: &renew(7) });
+        history.holds(Fact::RequestReceived { ticket, request: &renew(7) });
         history.at(acknowledged);
         let answer = Ok(renewed(10_000));
-        history.holds(Fact::Decided { ticket, answer: &answer });
+        history.holds(Fact::ResponseDecided { ticket, answer: &answer });
         let speaks_of = LogIndex(0);
         let durable = LogIndex(0);
-        history.holds(Fact::Told { ticket, asked: true, speaks_of, durable });
+        history.holds(Fact::ResponseSent { ticket, asked: true, speaks_of, durable });
     }
 
     /// The guard of a 10 s lease, whose renew was sent at 5 s and acknowledged at 6 s. Its clock is
@@ -395,12 +398,16 @@ mod tests {
             let ticket = Ticket(2);
             history.at(8_334);
             assert_eq!(guard_event(&mut history, GuardNews::Looks), Ok(Checked::Skipped));
-            history.holds(Fact::Came { ticket, request: &renew(7) });
+            history.holds(Fact::RequestReceived { ticket, request: &renew(7) });
             history.at(at);
-            history.holds(Fact::Decided { ticket, answer: &Ok(renewed(10_000)) });
+            history.holds(Fact::ResponseDecided { ticket, answer: &Ok(renewed(10_000)) });
             let durable = LogIndex(0);
-            let seen =
-                history.check(Fact::Told { ticket, asked: true, speaks_of: durable, durable });
+            let seen = history.check(Fact::ResponseSent {
+                ticket,
+                asked: true,
+                speaks_of: durable,
+                durable,
+            });
             assert_eq!(seen.err().map(|broken| broken.property), verdict);
         }
     }
@@ -411,7 +418,7 @@ mod tests {
         for (at, verdict) in [(7_000, Ok(Checked::Holds)), (8_334, Err(PropertyDef::S18))] {
             let mut history = guarded();
             history.at(7_000);
-            history.holds(Fact::Gone);
+            history.holds(Fact::ProcessExited);
             assert_eq!(lost(&mut history, at, &stopped), verdict);
         }
     }
@@ -422,7 +429,7 @@ mod tests {
         for (at, verdict) in [(7_013, Ok(Checked::Holds)), (7_015, Err(PropertyDef::S18))] {
             let mut history = guarded();
             history.at(7_000);
-            history.holds(Fact::Gone);
+            history.holds(Fact::ProcessExited);
             history.at(7_013);
             history.holds(Fact::Scheduled);
             assert_eq!(lost(&mut history, at, &stopped), verdict);
@@ -441,9 +448,9 @@ mod tests {
         let mut history = guarded();
         history.at(8_334);
         assert_eq!(guard_event(&mut history, GuardNews::Looks), Ok(Checked::Skipped));
-        history.holds(Fact::Came { ticket: Ticket(2), request: &renew(7) });
+        history.holds(Fact::RequestReceived { ticket: Ticket(2), request: &renew(7) });
         let answer = Err(RequestError::Refused(Error::LeaseNotFound));
-        history.holds(Fact::Decided { ticket: Ticket(2), answer: &answer });
+        history.holds(Fact::ResponseDecided { ticket: Ticket(2), answer: &answer });
         assert_eq!(lost(&mut history, 9_000, &NOT_FOUND), Ok(Checked::Holds));
     }
 
@@ -453,13 +460,13 @@ mod tests {
         for (at, ticket, verdict) in [(8_334, 2, None), (9_334, 3, Some(PropertyDef::S18))] {
             history.at(at);
             history.holds(Fact::Guard { lease: lease(7), news: GuardNews::Looks });
-            let came = Fact::Came { ticket: Ticket(ticket), request: &renew(7) };
+            let came = Fact::RequestReceived { ticket: Ticket(ticket), request: &renew(7) };
             assert_eq!(history.check(came).err().map(|broken| broken.property), verdict);
             let ticket = Ticket(2);
             let answer = Err(RequestError::Refused(Error::LeaseNotFound));
-            history.holds(Fact::Decided { ticket, answer: &answer });
+            history.holds(Fact::ResponseDecided { ticket, answer: &answer });
             let durable = LogIndex(0);
-            history.holds(Fact::Told { ticket, asked: true, speaks_of: durable, durable });
+            history.holds(Fact::ResponseSent { ticket, asked: true, speaks_of: durable, durable });
         }
     }
 
@@ -470,17 +477,17 @@ mod tests {
             let mut history = guarded();
             history.at(at);
             assert_eq!(guard_event(&mut history, GuardNews::Looks), Ok(Checked::Skipped));
-            let came = Fact::Came { ticket: Ticket(2), request: &renew(7) };
+            let came = Fact::RequestReceived { ticket: Ticket(2), request: &renew(7) };
             assert_eq!(history.check(came).map(drop).map_err(|broken| broken.property), verdict);
         }
         for (at, verdict) in [(9_333, Err(PropertyDef::S18)), (9_334, Ok(()))] {
             let mut history = guarded();
             history.at(8_334);
             assert_eq!(guard_event(&mut history, GuardNews::Looks), Ok(Checked::Skipped));
-            history.holds(Fact::Came { ticket: Ticket(2), request: &renew(7) });
+            history.holds(Fact::RequestReceived { ticket: Ticket(2), request: &renew(7) });
             history.at(at);
             assert_eq!(guard_event(&mut history, GuardNews::Looks), Ok(Checked::Skipped));
-            let came = Fact::Came { ticket: Ticket(3), request: &renew(7) };
+            let came = Fact::RequestReceived { ticket: Ticket(3), request: &renew(7) };
             assert_eq!(history.check(came).map(drop).map_err(|broken| broken.property), verdict);
         }
         let mut history = guarded();
@@ -494,9 +501,9 @@ mod tests {
         let mut history = guarded();
         history.at(6_000);
         assert_eq!(guard_event(&mut history, GuardNews::Looks), Ok(Checked::Skipped));
-        history.holds(Fact::Sent { call: 5, request: &renew(7) });
-        history.holds(Fact::Came { ticket: Ticket(2), request: &renew(7) });
-        let came = Fact::Came { ticket: Ticket(3), request: &renew(7) };
+        history.holds(Fact::RequestInFlight { call: 5, request: &renew(7) });
+        history.holds(Fact::RequestReceived { ticket: Ticket(2), request: &renew(7) });
+        let came = Fact::RequestReceived { ticket: Ticket(3), request: &renew(7) };
         assert_eq!(history.check(came).map_err(|broken| broken.property), Err(PropertyDef::S18));
     }
 
@@ -516,14 +523,20 @@ mod tests {
             let mut history = guarded();
             history.at(8_334);
             assert_eq!(guard_event(&mut history, GuardNews::Looks), Ok(Checked::Skipped));
-            history.holds(Fact::Came { ticket: Ticket(2), request: &renew(7) });
+            history.holds(Fact::RequestReceived { ticket: Ticket(2), request: &renew(7) });
             let answer = Err(RequestError::NotPrimary { leader: Some(MemberId(2)) });
-            history.holds(Fact::Decided { ticket: Ticket(2), answer: &answer });
+            history.holds(Fact::ResponseDecided { ticket: Ticket(2), answer: &answer });
             let speaks_of = LogIndex(0);
             let durable = LogIndex(0);
-            history.holds(Fact::Told { ticket: Ticket(2), asked: true, speaks_of, durable });
+            history.holds(Fact::ResponseSent {
+                ticket: Ticket(2),
+                asked: true,
+                speaks_of,
+                durable,
+            });
             history.at(8_400);
-            history.holds(Fact::BroughtBack { request: &renew(7), answer: &Ok(renewed(10_000)) });
+            history
+                .holds(Fact::ResponseRelayed { request: &renew(7), answer: &Ok(renewed(10_000)) });
             assert_eq!(lost(&mut history, at, &UNKNOWN), verdict);
         }
     }

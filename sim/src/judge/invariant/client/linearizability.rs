@@ -40,7 +40,7 @@ pub(crate) struct Linearizability {
 }
 
 impl FactCheck for Linearizability {
-    wants!(Agreed Answered);
+    wants!(EntryCommitted ResponseReceived);
 
     fn configure(&mut self, scenario: &Script) {
         self.has_opaque_replies = scenario.store == PartName::APPLICATION;
@@ -53,11 +53,11 @@ impl FactCheck for Linearizability {
         checks: &mut Judgements,
     ) -> Result<(), Finding> {
         match fact {
-            Fact::Agreed { entry, applied } => {
+            Fact::EntryCommitted { entry, applied } => {
                 let proposal = entry.proposal.as_ref();
                 self.agreed(scene, proposal.map(|proposal| &proposal.command), applied);
             }
-            Fact::Answered { request, began, answer, .. } => {
+            Fact::ResponseReceived { request, began, answer, .. } => {
                 let ended_before = self.responses.partition_point(|(at, _)| at < began);
                 let earliest = ended_before.checked_sub(1).map(|last| self.responses[last].1);
                 let between = (earliest.unwrap_or_default(), scene.state.applied);
@@ -343,7 +343,7 @@ mod tests {
     ) -> Result<Checked, PropertyDef> {
         history.at(at + 1);
         let began = Duration::from_millis(at);
-        let answered = Fact::Answered { request, began, sent: began, answer };
+        let answered = Fact::ResponseReceived { request, began, sent: began, answer };
         history.check(answered).map_err(|broken| broken.property)
     }
 

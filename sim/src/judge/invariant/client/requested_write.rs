@@ -51,7 +51,7 @@ impl Checker for RequestedWrite {
     fn on_fact(&mut self, _: &Scene<'_>, fact: &Fact<'_>) -> Check {
         use Request::{Attach, Claim, Detach, Host};
         let entry = match fact {
-            Fact::Asked {
+            Fact::RequestSent {
                 request:
                     Attach { items, .. }
                     | Detach { items, .. }
@@ -61,7 +61,7 @@ impl Checker for RequestedWrite {
                 self.items.extend(items.iter().cloned());
                 return Check::skip();
             }
-            Fact::Agreed { entry, .. } => entry,
+            Fact::EntryCommitted { entry, .. } => entry,
             _ => return Check::skip(),
         };
         let items = match entry.proposal.as_ref().map(|it| &it.command) {
@@ -108,11 +108,11 @@ mod tests {
     #[test]
     fn canary_item_without_request() {
         let mut run = Observed::new(RequestedWrite::default());
-        run.fact(&Fact::Asked { request: &attach() });
+        run.fact(&Fact::RequestSent { request: &attach() });
         for (index, item) in [(1, "a"), (2, "b")] {
             let entry = &entry(index, Command::Attach { id: lease(7), items: vec![item.into()] });
             let applied = &run.state.apply(entry);
-            assert_eq!(run.fact(&Fact::Agreed { entry, applied }), item == "b");
+            assert_eq!(run.fact(&Fact::EntryCommitted { entry, applied }), item == "b");
         }
     }
 }

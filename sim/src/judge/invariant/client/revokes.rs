@@ -17,16 +17,16 @@ pub(super) struct Revokes {
 impl Revokes {
     pub(super) fn note(&mut self, fact: &Fact<'_>) {
         match fact {
-            Fact::Asked { request: Request::Revoke { id } } => {
+            Fact::RequestSent { request: Request::Revoke { id } } => {
                 self.requested.insert(*id);
                 *self.in_flight.entry(*id).or_default() += 1;
             }
-            Fact::Answered { request: Request::Revoke { id }, .. } => {
+            Fact::ResponseReceived { request: Request::Revoke { id }, .. } => {
                 if let Some(in_flight) = self.in_flight.get_mut(id) {
                     *in_flight -= 1;
                 }
             }
-            Fact::Agreed { entry, applied } => {
+            Fact::EntryCommitted { entry, applied } => {
                 if let Some((id, _)) = &applied.revoked {
                     if self.in_flight.get(id) > Some(&0) {
                         self.requested.insert(*id);

@@ -33,7 +33,7 @@ pub(crate) struct TtlGuarantee {
 }
 
 impl FactCheck for TtlGuarantee {
-    wants!(Agreed Answered Asked);
+    wants!(EntryCommitted RequestSent ResponseReceived);
 
     fn observe(
         &mut self,
@@ -43,7 +43,7 @@ impl FactCheck for TtlGuarantee {
     ) -> Result<(), Finding> {
         self.revokes.note(fact);
         match fact {
-            Fact::Answered { request, sent, answer: Ok(response), .. } => {
+            Fact::ResponseReceived { request, sent, answer: Ok(response), .. } => {
                 let Some((id, ttl)) = guaranteed_by(scene.state, request, response) else {
                     return Ok(());
                 };
@@ -67,7 +67,7 @@ impl FactCheck for TtlGuarantee {
                     Some(lease) => self.check_checkpoint(scene, id, lease.checkpoint(), checks),
                 };
             }
-            Fact::Agreed { entry, applied } => {
+            Fact::EntryCommitted { entry, applied } => {
                 if let Some((id, _)) = &applied.revoked {
                     self.revoked_at.extend(self.revokes.has(*id).then_some((*id, scene.lessees)));
                     return self.check(scene, *id, checks);
@@ -175,7 +175,7 @@ mod tests {
         sent: Duration,
         answer: &'a Result<Response, RequestError>,
     ) -> Fact<'a> {
-        Fact::Answered { request, began: sent, sent, answer }
+        Fact::ResponseReceived { request, began: sent, sent, answer }
     }
 
     fn guaranteed_until_15_s() -> History<TtlGuarantee> {
@@ -275,7 +275,7 @@ mod tests {
     fn client_revoke_ends_guarantee() {
         let mut history = guaranteed_until_15_s();
         let request = Request::Revoke { id: lease(7) };
-        history.holds(Fact::Asked { request: &request });
+        history.holds(Fact::RequestSent { request: &request });
         assert_eq!(history.try_log(2, revoked(7)), Ok(Checked::Holds));
     }
 
@@ -283,7 +283,7 @@ mod tests {
     fn canary_regranted_lease_ends_early() {
         let mut history = guaranteed_until_15_s();
         let request = Request::Revoke { id: lease(7) };
-        history.holds(Fact::Asked { request: &request });
+        history.holds(Fact::RequestSent { request: &request });
         history.log(2, revoked(7));
         history.holds(answered(&request, Duration::ZERO, &Ok(Response::Done)));
         history.log(3, granted(7, 60_000));

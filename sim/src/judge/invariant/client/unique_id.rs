@@ -16,7 +16,7 @@ pub(crate) struct UniqueId {
 }
 
 impl FactCheck for UniqueId {
-    wants!(Agreed Answered BeganAnew);
+    wants!(EntryCommitted ResponseReceived Restored);
 
     fn observe(
         &mut self,
@@ -25,8 +25,8 @@ impl FactCheck for UniqueId {
         checks: &mut Judgements,
     ) -> Result<(), Finding> {
         match fact {
-            Fact::BeganAnew => self.log += 1,
-            Fact::Agreed { entry, applied } => {
+            Fact::Restored => self.log += 1,
+            Fact::EntryCommitted { entry, applied } => {
                 if let Some(proposal) = &entry.proposal
                     && let Command::Grant { id, .. } = proposal.command
                     && applied.leases.contains(&id)
@@ -34,7 +34,7 @@ impl FactCheck for UniqueId {
                     self.granted.entry(id).or_insert((self.log, entry.index));
                 }
             }
-            Fact::Answered {
+            Fact::ResponseReceived {
                 request: Request::Grant { id: None, .. },
                 answer: Ok(Response::Granted { id, index, .. }),
                 ..
@@ -73,7 +73,7 @@ mod tests {
         let answer = &Ok(Response::Granted { id: lease(id), ttl, index: LogIndex(index) });
         let request = &Request::Grant { id: None, ttl };
         let answered =
-            Fact::Answered { request, began: Duration::ZERO, sent: Duration::ZERO, answer };
+            Fact::ResponseReceived { request, began: Duration::ZERO, sent: Duration::ZERO, answer };
         history.check(answered).map_err(|broken| broken.property)
     }
 
@@ -92,7 +92,7 @@ mod tests {
         let mut history = History::<UniqueId>::default();
         history.log(1, granted(7, 10_000));
         history.log(2, granted(8, 10_000));
-        history.holds(Fact::BeganAnew);
+        history.holds(Fact::Restored);
         history.state().leases.clear();
         history.log(1, granted(7, 10_000));
         history.log(2, granted(8, 10_000));

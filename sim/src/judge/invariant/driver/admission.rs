@@ -30,8 +30,8 @@ struct Queue {
 
 impl FactCheck for Admission {
     wants!(
-        Came Forgot GivenUp Left Opened Replaced Resumed Scheduled Sent Stands Stopping Timer
-        Told
+        CallEnded CallTimedOut DigestReported DiskReplaced RequestCancelled RequestInFlight
+        RequestReceived ResponseSent Resumed Scheduled Stopping StoreOpened TimerFired
     );
 
     fn observe(
@@ -42,15 +42,18 @@ impl FactCheck for Admission {
     ) -> Result<(), Finding> {
         let queue = self.members.entry(scene.member).or_default();
         match fact {
-            Fact::Sent { call, request } => queue.waiting.push(scene.now, *call, request),
-            Fact::Left { call, unknown: false, .. } => _ = queue.waiting.remove_call(*call),
-            Fact::Left { call, request, unknown: true } | Fact::GivenUp { call, request } => {
+            Fact::RequestInFlight { call, request } => {
+                queue.waiting.push(scene.now, *call, request)
+            }
+            Fact::CallEnded { call, unknown: false, .. } => _ = queue.waiting.remove_call(*call),
+            Fact::CallEnded { call, request, unknown: true }
+            | Fact::CallTimedOut { call, request } => {
                 let was_waiting = queue.waiting.remove_call(*call);
                 if !was_waiting {
                     queue.waiting.mark_ambiguous(request);
                 }
             }
-            Fact::Came { ticket, request } => {
+            Fact::RequestReceived { ticket, request } => {
                 queue.waiting.admit(request);
                 if is_renew(request) {
                     return checks.pass(&[PropertyDef::S9e]);
@@ -64,18 +67,18 @@ impl FactCheck for Admission {
                 }
                 return checks.pass(&[PropertyDef::S9e]);
             }
-            Fact::Forgot { ticket } | Fact::Told { ticket, .. } => {
+            Fact::RequestCancelled { ticket } | Fact::ResponseSent { ticket, .. } => {
                 let crowded = queue.admitted.len() + queue.waiting.len() > permits(scene);
                 queue.admitted.remove(ticket);
                 // A cancelled call has held a permit since it was sent, which the count does not show.
-                if crowded || matches!(fact, Fact::Forgot { .. }) {
+                if crowded || matches!(fact, Fact::RequestCancelled { .. }) {
                     queue.freed = scene.now;
                 }
             }
             Fact::Resumed => queue.resumed = scene.now,
             Fact::Scheduled => queue.scheduled = scene.now,
             Fact::Stopping => queue.stopping = true,
-            Fact::Timer { .. } => {
+            Fact::TimerFired { .. } => {
                 if let Some((request, since)) = queue.first(scene)
                     && let waits = scene.now.saturating_sub(since)
                     && waits > REORDER_WINDOW
@@ -86,8 +89,8 @@ impl FactCheck for Admission {
                     return Err(Finding::new(PropertyDef::S9e, what).about(request.lease()));
                 }
             }
-            Fact::Opened { .. } | Fact::Replaced => *queue = Queue::default(),
-            Fact::Stands { .. } => {
+            Fact::StoreOpened { .. } | Fact::DiskReplaced => *queue = Queue::default(),
+            Fact::DigestReported { .. } => {
                 if let Some((request, since)) = queue.first(scene)
                     && let waits = scene.now.saturating_sub(queue.scheduled.max(since))
                     && waits > TOLERANCE
@@ -153,9 +156,9 @@ mod tests {
     fn crowded() -> History<Admission> {
         let mut history = History::<Admission>::default();
         history.config.queue = NonZeroU32::MIN;
-        history.holds(Fact::Came { ticket: Ticket(1), request: &lookup(7) });
+        history.holds(Fact::RequestReceived { ticket: Ticket(1), request: &lookup(7) });
         history.at(1_000);
-        history.holds(Fact::Sent { call: 1, request: &lookup(8) });
+        history.holds(Fact::RequestInFlight { call: 1, request: &lookup(8) });
         history
     }
 
@@ -163,47 +166,48 @@ mod tests {
     fn canary_timer_overtakes_request() {
         let mut history = History::<Admission>::default();
         history.at(1_000);
-        history.holds(Fact::Sent { call: 1, request: &lookup(8) });
-        history.holds(Fact::Timer { idle: false });
+        history.holds(Fact::RequestInFlight { call: 1, request: &lookup(8) });
+        history.holds(Fact::TimerFired { idle: false });
         history.at(1_002);
-        let overtaken = history.check(Fact::Timer { idle: false });
+        let overtaken = history.check(Fact::TimerFired { idle: false });
         assert_eq!(overtaken.map_err(|broken| broken.property), Err(PropertyDef::S9e));
     }
 
     #[test]
     fn canary_full_queue_admits_request() {
         assert_eq!(crowded().verdict_at(60_000), None);
-        let taken = crowded().check(Fact::Came { ticket: Ticket(2), request: &lookup(8) });
+        let taken =
+            crowded().check(Fact::RequestReceived { ticket: Ticket(2), request: &lookup(8) });
         assert_eq!(taken.map_err(|broken| broken.property), Err(PropertyDef::S9e));
     }
 
     #[test]
     fn canary_renew_waits_for_permit() {
         let mut history = crowded();
-        history.holds(Fact::Sent { call: 2, request: &renew(7) });
+        history.holds(Fact::RequestInFlight { call: 2, request: &renew(7) });
         assert_eq!(history.verdict_at(1_100), None);
         assert_eq!(history.verdict_at(1_101), Some(PropertyDef::S9e));
-        history.holds(Fact::Came { ticket: Ticket(2), request: &renew(7) });
+        history.holds(Fact::RequestReceived { ticket: Ticket(2), request: &renew(7) });
         assert_eq!(history.verdict_at(60_000), None);
     }
 
     #[test]
     fn canary_cancelled_request_keeps_permit() {
         let mut history = crowded();
-        history.holds(Fact::Forgot { ticket: Ticket(1) });
+        history.holds(Fact::RequestCancelled { ticket: Ticket(1) });
         assert_eq!(history.verdict_at(1_101), Some(PropertyDef::S9e));
     }
 
     #[test]
     fn identical_request_stays_queued() {
         let mut history = crowded();
-        history.holds(Fact::Sent { call: 2, request: &lookup(8) });
-        history.holds(Fact::Forgot { ticket: Ticket(1) });
-        history.holds(Fact::Came { ticket: Ticket(2), request: &lookup(8) });
-        history.holds(Fact::Left { call: 1, request: &lookup(8), unknown: false });
+        history.holds(Fact::RequestInFlight { call: 2, request: &lookup(8) });
+        history.holds(Fact::RequestCancelled { ticket: Ticket(1) });
+        history.holds(Fact::RequestReceived { ticket: Ticket(2), request: &lookup(8) });
+        history.holds(Fact::CallEnded { call: 1, request: &lookup(8), unknown: false });
         // The permit is free only now.
         history.at(2_000);
-        history.holds(Fact::Forgot { ticket: Ticket(2) });
+        history.holds(Fact::RequestCancelled { ticket: Ticket(2) });
         assert_eq!(history.verdict_at(2_100), None);
         assert_eq!(history.verdict_at(2_101), Some(PropertyDef::S9e));
     }
@@ -211,20 +215,20 @@ mod tests {
     #[test]
     fn identical_requests_are_ambiguous() {
         let mut history = crowded();
-        history.holds(Fact::Sent { call: 2, request: &lookup(8) });
-        history.holds(Fact::Forgot { ticket: Ticket(1) });
-        history.holds(Fact::Came { ticket: Ticket(2), request: &lookup(8) });
+        history.holds(Fact::RequestInFlight { call: 2, request: &lookup(8) });
+        history.holds(Fact::RequestCancelled { ticket: Ticket(1) });
+        history.holds(Fact::RequestReceived { ticket: Ticket(2), request: &lookup(8) });
         // If this request was not admitted, the other one was.
-        history.holds(Fact::GivenUp { call: 1, request: &lookup(8) });
-        history.holds(Fact::Forgot { ticket: Ticket(2) });
+        history.holds(Fact::CallTimedOut { call: 1, request: &lookup(8) });
+        history.holds(Fact::RequestCancelled { ticket: Ticket(2) });
         assert_eq!(history.verdict_at(60_000), None);
     }
 
     #[test]
     fn cancelled_request_leaves_queue() {
         let mut history = crowded();
-        history.holds(Fact::Left { call: 1, request: &lookup(8), unknown: false });
-        history.holds(Fact::Forgot { ticket: Ticket(1) });
+        history.holds(Fact::CallEnded { call: 1, request: &lookup(8), unknown: false });
+        history.holds(Fact::RequestCancelled { ticket: Ticket(1) });
         assert_eq!(history.verdict_at(60_000), None);
     }
 }

@@ -9,7 +9,7 @@ use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, PropertyDef,
 pub(crate) struct Forwarding;
 
 impl FactCheck for Forwarding {
-    wants!(Forwards);
+    wants!(ForwarderResponded);
 
     fn observe(
         &mut self,
@@ -18,7 +18,7 @@ impl FactCheck for Forwarding {
         checks: &mut Judgements,
     ) -> Result<(), Finding> {
         // Promotions and demotions are never forwarded.
-        let Fact::Forwards { request, taken, answer } = fact else { return Ok(()) };
+        let Fact::ForwarderResponded { request, taken, answer } = fact else { return Ok(()) };
         if matches!(request, Request::Promote | Request::Demote) {
             return Ok(());
         }
@@ -49,7 +49,7 @@ mod tests {
         let served = &Ok(renewed(10_000));
         let refused = &Err(RequestError::NotPrimary { leader });
         let mut see = |taken, answer| {
-            let fact = Fact::Forwards { request, taken, answer };
+            let fact = Fact::ForwarderResponded { request, taken, answer };
             history.check(fact).map_err(|broken| broken.property)
         };
         assert_eq!(see(true, served), Ok(Checked::Holds));

@@ -6,7 +6,7 @@ use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, PropertyDef,
 pub(crate) struct SingleResponse;
 
 impl FactCheck for SingleResponse {
-    wants!(Stopped Told);
+    wants!(ResponseSent Stopped);
 
     fn observe(
         &mut self,
@@ -15,7 +15,7 @@ impl FactCheck for SingleResponse {
         checks: &mut Judgements,
     ) -> Result<(), Finding> {
         match fact {
-            Fact::Told { ticket, asked: false, .. } => Err(Finding::new(
+            Fact::ResponseSent { ticket, asked: false, .. } => Err(Finding::new(
                 PropertyDef::S9,
                 format!("expected one response to request {}, got two", ticket.0),
             )),
@@ -27,7 +27,7 @@ impl FactCheck for SingleResponse {
                 );
                 Err(Finding::new(PropertyDef::S9, what).about(request.lease()))
             }
-            Fact::Told { asked: true, .. } | Fact::Stopped { unanswered: None } => {
+            Fact::ResponseSent { asked: true, .. } | Fact::Stopped { unanswered: None } => {
                 checks.pass(&[PropertyDef::S9])
             }
             _ => Ok(()),
@@ -47,7 +47,8 @@ mod tests {
         let mut history = History::<SingleResponse>::default();
         let ticket = Ticket(1);
         let durable = LogIndex(0);
-        let acknowledged = |asked| Fact::Told { ticket, asked, speaks_of: durable, durable };
+        let acknowledged =
+            |asked| Fact::ResponseSent { ticket, asked, speaks_of: durable, durable };
         assert_eq!(history.check(acknowledged(true)), Ok(Checked::Holds));
         assert_eq!(
             history.check(acknowledged(false)).map_err(|b| b.property),

@@ -57,7 +57,10 @@ impl Streams {
 }
 
 impl FactCheck for Subscription {
-    wants!(Expired Heard Held Missed Opened Resumed Scheduled Stands StreamEnded Taken);
+    wants!(
+        BackpressureChanged BatchReceived BatchesMissed DigestReported Expired Resumed Scheduled
+        StoreOpened StreamEnded SubscribersCaughtUp
+    );
 
     fn observe(
         &mut self,
@@ -67,14 +70,14 @@ impl FactCheck for Subscription {
     ) -> Result<(), Finding> {
         self.held.note(scene, fact);
         match fact {
-            Fact::Opened { .. } => {
+            Fact::StoreOpened { .. } => {
                 self.streams.emitted.remove(&scene.member);
                 self.streams.positions.retain(|(member, _), _| *member != scene.member);
             }
             Fact::Expired { batch } => {
                 self.streams.emitted.entry(scene.member).or_default().push((*batch).clone());
             }
-            Fact::Heard { subscriber, batch } => {
+            Fact::BatchReceived { subscriber, batch } => {
                 if !self.streams.receive((scene.member, *subscriber), batch) {
                     let received = match batch {
                         Ok(batch) => format!("a batch of {} leases", batch.leases.len()),
@@ -90,16 +93,16 @@ impl FactCheck for Subscription {
             _ => {}
         }
         match fact {
-            Fact::Taken if self.held.has(scene.member) => {
+            Fact::SubscribersCaughtUp if self.held.has(scene.member) => {
                 self.capacity_since.insert(scene.member, scene.now);
             }
-            Fact::Held { .. } | Fact::Opened { .. } => {
+            Fact::BackpressureChanged { .. } | Fact::StoreOpened { .. } => {
                 self.capacity_since.remove(&scene.member);
             }
             Fact::Resumed | Fact::Scheduled => {
                 self.capacity_since.entry(scene.member).and_modify(|since| *since = scene.now);
             }
-            Fact::Stands { .. } => {
+            Fact::DigestReported { .. } => {
                 if let Some(since) = self.capacity_since.get(&scene.member)
                     && scene.now.saturating_sub(*since) > TOLERANCE
                 {
@@ -112,10 +115,10 @@ impl FactCheck for Subscription {
             Fact::Expired { .. } if self.held.timed_out(scene) => {
                 self.timed_out.insert(scene.member);
             }
-            Fact::Missed if self.timed_out.contains(&scene.member) => {
+            Fact::BatchesMissed if self.timed_out.contains(&scene.member) => {
                 return checks.pass(&[PropertyDef::S19]);
             }
-            Fact::Missed => {
+            Fact::BatchesMissed => {
                 let what = "expected backpressure until the timeout, but a subscriber missed \
                      batches"
                     .to_owned();
@@ -148,11 +151,11 @@ mod tests {
         let mut history = History::<Subscription>::default();
         let timeout = u64::try_from(history.config.subscriber_patience.as_millis());
         history.at(1_000);
-        history.holds(Fact::Held { hold: true });
+        history.holds(Fact::BackpressureChanged { hold: true });
         history.at(1_000 + timeout.expect("it is short") - 10 + after);
         history.holds(Fact::Expired { batch: &ExpiredBatch { leases: vec![lease(7)] } });
-        history.holds(Fact::Held { hold: false });
-        history.check(Fact::Missed)
+        history.holds(Fact::BackpressureChanged { hold: false });
+        history.check(Fact::BatchesMissed)
     }
 
     #[test]
@@ -170,11 +173,13 @@ mod tests {
         let stands_after = |millis: u64, acknowledged: &[bool]| {
             let mut history = History::<Subscription>::default();
             history.at(1_000);
-            history.holds(Fact::Held { hold: true });
-            history.holds(Fact::Taken);
-            acknowledged.iter().for_each(|hold| history.holds(Fact::Held { hold: *hold }));
+            history.holds(Fact::BackpressureChanged { hold: true });
+            history.holds(Fact::SubscribersCaughtUp);
+            acknowledged
+                .iter()
+                .for_each(|hold| history.holds(Fact::BackpressureChanged { hold: *hold }));
             history.at(1_000 + millis);
-            history.check(Fact::Stands { applied: LogIndex(1), digest: Digest::default() })
+            history.check(Fact::DigestReported { applied: LogIndex(1), digest: Digest::default() })
         };
         assert!(stands_after(1_000, &[]).is_ok());
         assert!(stands_after(9_000, &[false]).is_ok());
@@ -203,7 +208,7 @@ mod tests {
                     (missed.batches, missed.leases) = counts;
                     missed
                 });
-                history.check(Fact::Heard { subscriber: 0, batch: &received }).is_ok()
+                history.check(Fact::BatchReceived { subscriber: 0, batch: &received }).is_ok()
             })
         };
         assert!(receive(&[Ok(&[1]), Ok(&[2, 3]), Ok(&[1]), Ok(&[4])]));
@@ -218,6 +223,6 @@ mod tests {
     #[test]
     fn canary_missed_without_backpressure() {
         let mut history = History::<Subscription>::default();
-        assert_eq!(history.check(Fact::Missed).unwrap_err().property, PropertyDef::S19);
+        assert_eq!(history.check(Fact::BatchesMissed).unwrap_err().property, PropertyDef::S19);
     }
 }

@@ -45,7 +45,7 @@ impl Earliest {
             Fact::Demoted => {
                 self.leaderships.remove(&scene.member);
             }
-            Fact::Applied { entry, applied } => {
+            Fact::EntryApplied { entry, applied } => {
                 let Some(leadership) = self.leaderships.get_mut(&scene.member) else { return };
                 if let Some((id, _)) = &applied.revoked {
                     leadership.remove(id);
@@ -57,7 +57,7 @@ impl Earliest {
                     leadership.insert(id, until(scene.clock.saturating_add(ttl.as_duration())));
                 }
             }
-            Fact::Served { request, asked, response, .. } => {
+            Fact::RequestServed { request, asked, response, .. } => {
                 if let Some((id, ttl)) = guaranteed_by(scene.state, request, response)
                     && let Some(leadership) = self.leaderships.get_mut(&scene.member)
                     && let Some(bound) = leadership.get_mut(&id)

@@ -11,7 +11,7 @@ pub(crate) struct EarlyExpiry {
 }
 
 impl FactCheck for EarlyExpiry {
-    wants!(Applied Demoted Expired Promoted Served);
+    wants!(Demoted EntryApplied Expired Promoted RequestServed);
 
     fn observe(
         &mut self,
@@ -83,7 +83,7 @@ mod tests {
         let request = renew(7);
         let response = renewed(10_000);
         let asked = millis(5_000);
-        history.holds(Fact::Served {
+        history.holds(Fact::RequestServed {
             request: &request,
             asked,
             came: Duration::ZERO,
@@ -125,7 +125,7 @@ mod tests {
         let index = lessor::LogIndex(1);
         let response = Response::Granted { id: lease(7), ttl, index };
         let asked = millis(0);
-        history.holds(Fact::Served {
+        history.holds(Fact::RequestServed {
             request: &request,
             asked,
             came: Duration::ZERO,

@@ -15,7 +15,7 @@ pub(crate) struct RateLimit {
 }
 
 impl FactCheck for RateLimit {
-    wants!(Expired Opened Promoted);
+    wants!(Expired Promoted StoreOpened);
 
     fn observe(
         &mut self,
@@ -24,7 +24,7 @@ impl FactCheck for RateLimit {
         checks: &mut Judgements,
     ) -> Result<(), Finding> {
         match fact {
-            Fact::Promoted { again: false, .. } | Fact::Opened { .. } => {
+            Fact::Promoted { again: false, .. } | Fact::StoreOpened { .. } => {
                 self.last.remove(&scene.member);
             }
             Fact::Expired { batch } => {

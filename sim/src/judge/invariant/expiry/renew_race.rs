@@ -31,7 +31,10 @@ pub(crate) struct RenewRace {
 }
 
 impl FactCheck for RenewRace {
-    wants!(Agreed Applied Asked Came Decided Demoted Expired Forgot Leads Opened Promoted Served Timer);
+    wants!(
+        Demoted EntryApplied EntryCommitted Expired LeadershipAnnounced Promoted RequestCancelled
+        RequestReceived RequestSent RequestServed ResponseDecided StoreOpened TimerFired
+    );
 
     fn observe(
         &mut self,
@@ -41,10 +44,10 @@ impl FactCheck for RenewRace {
     ) -> Result<(), Finding> {
         self.earliest.note(scene, fact);
         match fact {
-            Fact::Asked { request: Request::Revoke { id } } => {
+            Fact::RequestSent { request: Request::Revoke { id } } => {
                 self.revoked_by_client.insert(*id);
             }
-            Fact::Came { ticket, request: Request::Renew { id } } => {
+            Fact::RequestReceived { ticket, request: Request::Renew { id } } => {
                 let renewed = (scene.member, *id);
                 let due = self.earliest.of(scene.member, *id).map(|bound| bound.deadline);
                 let last_timer = self.last_timer.get(&scene.member).copied().unwrap_or_default();
@@ -55,26 +58,26 @@ impl FactCheck for RenewRace {
                     self.leases.insert((scene.member, *ticket), *id);
                 }
             }
-            Fact::Timer { .. } => {
+            Fact::TimerFired { .. } => {
                 self.last_timer.insert(scene.member, scene.latest);
             }
-            Fact::Leads { term } => {
+            Fact::LeadershipAnnounced { term } => {
                 self.terms.insert(scene.member, *term);
             }
-            Fact::Agreed { entry, applied } => {
+            Fact::EntryCommitted { entry, applied } => {
                 if let Some((id, _)) = &applied.revoked {
                     self.revoked_in.insert(*id, entry.term);
                 }
             }
-            Fact::Applied { applied, .. } => {
+            Fact::EntryApplied { applied, .. } => {
                 if let Some((id, _)) = &applied.revoked {
                     self.expiring.remove(&(scene.member, *id));
                 }
             }
-            Fact::Forgot { ticket } => {
+            Fact::RequestCancelled { ticket } => {
                 self.complete(scene.member, *ticket);
             }
-            Fact::Decided { ticket, answer } => {
+            Fact::ResponseDecided { ticket, answer } => {
                 let Some(id) = self.complete(scene.member, *ticket) else { return Ok(()) };
                 let refused = **answer == Err(RequestError::Refused(Error::LeaseNotFound));
                 if refused && !self.is_revoked_by_another(scene.member, id) {
@@ -89,7 +92,7 @@ impl FactCheck for RenewRace {
                 self.leases.retain(|(member, _), _| *member != scene.member);
                 self.expiring.retain(|(member, _)| *member != scene.member);
             }
-            Fact::Opened { .. } => {
+            Fact::StoreOpened { .. } => {
                 self.last_timer.remove(&scene.member);
             }
             Fact::Expired { batch } => {
@@ -157,7 +160,7 @@ mod tests {
         history.holds(promoted());
         history.log(1, granted(7, 10_000));
         history.at(arrived);
-        history.holds(Fact::Came { ticket: TICKET, request: &renew(7) });
+        history.holds(Fact::RequestReceived { ticket: TICKET, request: &renew(7) });
         history
     }
 
@@ -180,11 +183,11 @@ mod tests {
             history.log(1, granted(7, 10_000));
             history.at(10_500);
             if timer {
-                history.holds(Fact::Timer { idle: false });
+                history.holds(Fact::TimerFired { idle: false });
             }
             history.latest = millis(10_500);
             history.at(9_999);
-            history.holds(Fact::Came { ticket: TICKET, request: &renew(7) });
+            history.holds(Fact::RequestReceived { ticket: TICKET, request: &renew(7) });
             expires_at(&mut history, 10_600)
         };
         assert_eq!(taken_late(false), Err(PropertyDef::S1d));
@@ -201,7 +204,7 @@ mod tests {
     #[test]
     fn cancelled_renew_allows_expiry() {
         let mut history = renewed_at(9_000);
-        history.holds(Fact::Forgot { ticket: TICKET });
+        history.holds(Fact::RequestCancelled { ticket: TICKET });
         assert_eq!(expires_at(&mut history, 10_000), Ok(Checked::Holds));
     }
 
@@ -209,7 +212,7 @@ mod tests {
     fn completed_renew_allows_expiry() {
         let mut history = renewed_at(9_000);
         let answer = Ok(renewed(10_000));
-        let decided = Fact::Decided { ticket: TICKET, answer: &answer };
+        let decided = Fact::ResponseDecided { ticket: TICKET, answer: &answer };
         assert_eq!(history.check(decided), Ok(Checked::Holds));
         assert_eq!(expires_at(&mut history, 19_000), Ok(Checked::Holds));
         let mut history = renewed_at(9_000);
@@ -224,10 +227,10 @@ mod tests {
         for (is_revoked, verdict) in [(true, Ok(Checked::Holds)), (false, Err(PropertyDef::S1d))] {
             let mut history = renewed_at(9_000);
             if is_revoked {
-                history.holds(Fact::Asked { request: &Request::Revoke { id: lease(7) } });
+                history.holds(Fact::RequestSent { request: &Request::Revoke { id: lease(7) } });
             }
             history.log(2, revoked(7));
-            let decided = history.check(Fact::Decided { ticket: TICKET, answer: &answer });
+            let decided = history.check(Fact::ResponseDecided { ticket: TICKET, answer: &answer });
             assert_eq!(decided.map_err(|broken| broken.property), verdict);
         }
     }
@@ -239,9 +242,9 @@ mod tests {
         for (own, verdict) in [(0, None), (1, Some(PropertyDef::S1d)), (2, Some(PropertyDef::S1d))]
         {
             let mut history = renewed_at(9_000);
-            history.holds(Fact::Leads { term: Term(own) });
+            history.holds(Fact::LeadershipAnnounced { term: Term(own) });
             history.log(2, revoked(7));
-            let decided = history.check(Fact::Decided { ticket: TICKET, answer: &answer });
+            let decided = history.check(Fact::ResponseDecided { ticket: TICKET, answer: &answer });
             assert_eq!(decided.err().map(|broken| broken.property), verdict);
         }
     }

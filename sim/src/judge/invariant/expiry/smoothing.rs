@@ -18,7 +18,7 @@ pub(crate) struct Smoothing {
 }
 
 impl FactCheck for Smoothing {
-    wants!(After Promoted);
+    wants!(InputHandled Promoted);
 
     fn observe(
         &mut self,
@@ -31,7 +31,7 @@ impl FactCheck for Smoothing {
                 self.promoted.insert(scene.member);
                 return Ok(());
             }
-            Fact::After { deadlines, primary: true, .. } => *deadlines,
+            Fact::InputHandled { deadlines, primary: true, .. } => *deadlines,
             _ => return Ok(()),
         };
         if !self.promoted.remove(&scene.member) || scene.latest > scene.clock {
@@ -95,7 +95,8 @@ mod tests {
         let deadlines = (1..).map(lease).zip(dues.iter().copied().map(extended));
         let deadlines = &deadlines.collect();
         let items = &BTreeMap::new();
-        let fact = Fact::After { records: &[], deadlines, timer: true, primary: true, items };
+        let fact =
+            Fact::InputHandled { records: &[], deadlines, timer: true, primary: true, items };
         history.check(fact).map_err(|broken| broken.property)
     }
 
@@ -130,7 +131,8 @@ mod tests {
             let deadlines = (1..).map(lease).zip(dues.into_iter().map(extended)).collect();
             let deadlines = &deadlines;
             let items = &BTreeMap::new();
-            let fact = Fact::After { records: &[], deadlines, timer: true, primary: true, items };
+            let fact =
+                Fact::InputHandled { records: &[], deadlines, timer: true, primary: true, items };
             assert_eq!(history.check(fact).map_err(|broken| broken.property), verdict);
         }
     }

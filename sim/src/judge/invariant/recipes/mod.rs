@@ -90,7 +90,7 @@ impl<R: Rule> Checker for Recipe<R> {
     fn on_fact(&mut self, scene: &Scene<'_>, fact: &Fact<'_>) -> Check {
         self.rule.on_fact(&self.calls, scene, fact);
         // `Kind::Committed` would be too early: a crash can still remove that entry from a local log.
-        if let Fact::Agreed { entry, applied } = fact {
+        if let Fact::EntryCommitted { entry, applied } = fact {
             self.on_agreed(scene.now, entry, applied);
         }
         Check::skip()

@@ -370,7 +370,10 @@ fn early_lag_needs_a_snapshot() {
         reset: true,
         changes: Vec::new(),
     };
-    run.fact(3, &Fact::Commit { transaction, revoked: &[], deletes: &[], difference: None });
+    run.fact(
+        3,
+        &Fact::TransactionSubmitted { transaction, revoked: &[], deletes: &[], difference: None },
+    );
     assert!(!run.report(1, &lag(1, 1)));
     assert!(run.report(1, &lag(1, 3)) && run.report(1, &lag(2, 1)));
 }

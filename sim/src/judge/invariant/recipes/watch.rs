@@ -56,7 +56,7 @@ impl Rule for WatchOrder {
     }
 
     fn on_fact(&mut self, _: &Calls, scene: &Scene<'_>, fact: &Fact<'_>) {
-        if let Fact::Commit { transaction, .. } = fact
+        if let Fact::TransactionSubmitted { transaction, .. } = fact
             && transaction.reset
         {
             let highest = self.snapshots.entry(scene.member).or_default();

@@ -20,7 +20,7 @@ pub(crate) struct Agreement {
 }
 
 impl FactCheck for Agreement {
-    wants!(Applied Elected Handed Stands Vanished);
+    wants!(DigestReported Elected EntriesLost EntryApplied EntryMisdelivered);
 
     fn observe(
         &mut self,
@@ -29,7 +29,7 @@ impl FactCheck for Agreement {
         checks: &mut Judgements,
     ) -> Result<(), Finding> {
         match fact {
-            Fact::Applied { entry, .. } => {
+            Fact::EntryApplied { entry, .. } => {
                 let first = self.entries.entry(entry.index).or_insert_with(|| (*entry).clone());
                 if first == *entry {
                     return checks.pass(&[PropertyDef::S5]);
@@ -40,7 +40,7 @@ impl FactCheck for Agreement {
                 );
                 Err(Finding::new(PropertyDef::S5, what).with([Subject::Entry(entry.index)]))
             }
-            Fact::Stands { applied, digest } => {
+            Fact::DigestReported { applied, digest } => {
                 let &mut (member, first) =
                     self.digests.entry(*applied).or_insert((scene.member, *digest));
                 if first == *digest {
@@ -67,7 +67,7 @@ impl FactCheck for Agreement {
                     format!("expected one leader in term {term}, got members {first} and {leader}");
                 Err(Finding::new(PropertyDef::S5, what).of(*leader).with([Subject::Member(first)]))
             }
-            Fact::Handed { entry, agreed } => match agreed {
+            Fact::EntryMisdelivered { entry, agreed } => match agreed {
                 Some(agreed) if agreed == entry => checks.pass(&[PropertyDef::S5]),
                 Some(_) => {
                     let what = format!(
@@ -82,7 +82,7 @@ impl FactCheck for Agreement {
                     Err(Finding::new(PropertyDef::S5, what))
                 }
             },
-            Fact::Vanished { after } => {
+            Fact::EntriesLost { after } => {
                 self.entries.retain(|index, _| index <= after);
                 self.digests.retain(|index, _| index <= after);
                 self.past = self.entries.values().next_back().map(|entry| entry.term);
@@ -118,8 +118,10 @@ mod tests {
     #[test]
     fn canary_digests_diverge() {
         let mut history = History::<Agreement>::default();
-        let stands =
-            |digest| Fact::Stands { applied: LogIndex(4), digest: Digest::from_u64(digest) };
+        let stands = |digest| Fact::DigestReported {
+            applied: LogIndex(4),
+            digest: Digest::from_u64(digest),
+        };
         history.on(1);
         assert_eq!(history.check(stands(1)), Ok(Checked::Holds));
         history.on(2);
@@ -135,7 +137,7 @@ mod tests {
             history.holds(elected(1));
             history.log(1, granted(7, 10_000));
             history.log(2, granted(8, 10_000));
-            history.holds(Fact::Vanished { after: LogIndex(1) });
+            history.holds(Fact::EntriesLost { after: LogIndex(1) });
             assert_eq!(history.check(elected(term)).is_ok(), holds);
             // A new entry replaces the lost one.
             assert_eq!(history.try_log(2, granted(9, 10_000)), Ok(Checked::Holds));
@@ -157,7 +159,7 @@ mod tests {
         let mut history = History::<Agreement>::default();
         let one = &entry(1, granted(7, 10_000));
         let other = &entry(1, granted(8, 10_000));
-        let handed = |agreed| Fact::Handed { entry: one, agreed };
+        let handed = |agreed| Fact::EntryMisdelivered { entry: one, agreed };
         assert_eq!(history.check(handed(Some(one))), Ok(Checked::Holds));
         for agreed in [Some(other), None] {
             assert_eq!(history.check(handed(agreed)).map_err(|b| b.property), Err(PropertyDef::S5));
@@ -170,8 +172,8 @@ mod tests {
         let applied = Applied::default();
         let one = entry(1, granted(7, 10_000));
         let other = entry(1, granted(8, 10_000));
-        history.holds(Fact::Applied { entry: &one, applied: &applied });
-        let other = Fact::Applied { entry: &other, applied: &applied };
+        history.holds(Fact::EntryApplied { entry: &one, applied: &applied });
+        let other = Fact::EntryApplied { entry: &other, applied: &applied };
         assert_eq!(history.check(other).map_err(|b| b.property), Err(PropertyDef::S5));
     }
 }

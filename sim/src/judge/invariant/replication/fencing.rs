@@ -18,7 +18,7 @@ pub(crate) struct Fencing {
 }
 
 impl FactCheck for Fencing {
-    wants!(Agreed);
+    wants!(EntryCommitted);
 
     fn observe(
         &mut self,
@@ -26,7 +26,7 @@ impl FactCheck for Fencing {
         fact: &Fact<'_>,
         checks: &mut Judgements,
     ) -> Result<(), Finding> {
-        let Fact::Agreed { entry, .. } = fact else { return Ok(()) };
+        let Fact::EntryCommitted { entry, .. } = fact else { return Ok(()) };
         if entry.term < self.term {
             let term = entry.term;
             let last = self.term;
@@ -66,7 +66,7 @@ mod tests {
     use crate::model::Applied;
 
     fn agree(history: &mut History<Fencing>, entry: &Entry) -> Result<Checked, Broken> {
-        history.check(Fact::Agreed { entry, applied: &Applied::default() })
+        history.check(Fact::EntryCommitted { entry, applied: &Applied::default() })
     }
 
     #[test]

@@ -15,7 +15,7 @@ pub(crate) struct Primary {
 }
 
 impl FactCheck for Primary {
-    wants!(After Demoted Expired Promoted Served);
+    wants!(Demoted Expired InputHandled Promoted RequestServed);
 
     fn observe(
         &mut self,
@@ -38,16 +38,16 @@ impl FactCheck for Primary {
                 self.promoted.remove(&scene.member);
                 return Ok(());
             }
-            Fact::Expired { .. } | Fact::Served { request: Request::Renew { .. }, .. }
+            Fact::Expired { .. } | Fact::RequestServed { request: Request::Renew { .. }, .. }
                 if self.promoted.contains(&scene.member) =>
             {
                 return checks.pass(&[PropertyDef::S6]);
             }
             Fact::Expired { batch } => (format!("{} leases expired", batch.leases.len()), None),
-            Fact::Served { request: Request::Renew { id }, .. } => {
+            Fact::RequestServed { request: Request::Renew { id }, .. } => {
                 (format!("lease {id} was renewed"), Some(*id))
             }
-            Fact::After { timer: true, primary: false, .. } => {
+            Fact::InputHandled { timer: true, primary: false, .. } => {
                 ("its leases have a timer".to_owned(), None)
             }
             _ => return Ok(()),
@@ -76,7 +76,7 @@ mod tests {
         let request = renew(7);
         let response = renewed(10_000);
         let expired = || Fact::Expired { batch: &batch };
-        let served = || Fact::Served {
+        let served = || Fact::RequestServed {
             request: &request,
             asked: millis(0),
             came: Duration::ZERO,
@@ -97,7 +97,7 @@ mod tests {
         let deadlines = &BTreeMap::new();
         let items = &BTreeMap::new();
         let mut check = |primary| {
-            let fact = Fact::After { records: &[], deadlines, timer: true, primary, items };
+            let fact = Fact::InputHandled { records: &[], deadlines, timer: true, primary, items };
             history.check(fact).err().map(|broken| broken.property)
         };
         assert_eq!([check(true), check(false)], [None, Some(PropertyDef::S6)]);

@@ -11,7 +11,7 @@ use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, PropertyDef,
 pub(crate) struct Resurrection;
 
 impl FactCheck for Resurrection {
-    wants!(Expired Served);
+    wants!(Expired RequestServed);
 
     fn observe(
         &mut self,
@@ -28,7 +28,7 @@ impl FactCheck for Resurrection {
                 }
                 None => checks.pass(&[PropertyDef::S7]),
             },
-            Fact::Served { request: Request::Renew { id }, .. } => {
+            Fact::RequestServed { request: Request::Renew { id }, .. } => {
                 if exists(id) || scene.renewed_and_gone.contains(id) {
                     return checks.pass(&[PropertyDef::S9a]);
                 }
@@ -36,7 +36,7 @@ impl FactCheck for Resurrection {
                     format!("expected a renew of revoked lease {id} to fail, but it succeeded");
                 Err(Finding::new(PropertyDef::S9a, what).about(*id))
             }
-            Fact::Served {
+            Fact::RequestServed {
                 request: Request::Lookup { id },
                 response: Response::Lookup(found),
                 ..
@@ -86,7 +86,7 @@ mod tests {
     fn canary_renew_after_revoke() {
         let request = renew(7);
         let response = renewed(10_000);
-        let served = Fact::Served {
+        let served = Fact::RequestServed {
             request: &request,
             asked: millis(0),
             came: Duration::ZERO,
@@ -101,7 +101,7 @@ mod tests {
         let status = LeaseStatus { record, remaining: Duration::ZERO, items: Vec::new() };
         let request = Request::Lookup { id: lease(7) };
         let response = Response::Lookup(Some(status));
-        let served = Fact::Served {
+        let served = Fact::RequestServed {
             request: &request,
             asked: millis(0),
             came: Duration::ZERO,
@@ -109,7 +109,7 @@ mod tests {
         };
         assert_eq!(gone().check(served).map_err(|b| b.property), Err(PropertyDef::S7));
         let response = Response::Lookup(None);
-        let served = Fact::Served {
+        let served = Fact::RequestServed {
             request: &request,
             asked: millis(0),
             came: Duration::ZERO,

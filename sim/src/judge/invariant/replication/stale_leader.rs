@@ -22,7 +22,7 @@ pub(crate) struct StaleLeader {
 }
 
 impl FactCheck for StaleLeader {
-    wants!(Agreed Applied Elected Leads Served Vanished);
+    wants!(Elected EntriesLost EntryApplied EntryCommitted LeadershipAnnounced RequestServed);
 
     fn observe(
         &mut self,
@@ -31,16 +31,16 @@ impl FactCheck for StaleLeader {
         checks: &mut Judgements,
     ) -> Result<(), Finding> {
         match fact {
-            Fact::Agreed { entry, applied } => self.note_grant(entry, applied),
+            Fact::EntryCommitted { entry, applied } => self.note_grant(entry, applied),
             // A standalone member's terms restart from its store.
-            Fact::Vanished { .. } => self.elected.clear(),
+            Fact::EntriesLost { .. } => self.elected.clear(),
             Fact::Elected { term, .. } => self.elected.push((*term, scene.now)),
-            Fact::Leads { term } => {
+            Fact::LeadershipAnnounced { term } => {
                 self.terms.insert(scene.member, *term);
             }
             // A standalone member decides its response before the entry counts as committed.
-            Fact::Applied { entry, applied } => self.note_grant(entry, applied),
-            Fact::Served { request: Request::Renew { id }, came, .. } => {
+            Fact::EntryApplied { entry, applied } => self.note_grant(entry, applied),
+            Fact::RequestServed { request: Request::Renew { id }, came, .. } => {
                 let term = self.terms.get(&scene.member).copied().unwrap_or_default();
                 let later =
                     self.elected.iter().rev().find(|(later, at)| *later > term && at < came);
@@ -59,7 +59,7 @@ impl FactCheck for StaleLeader {
                 }
                 return checks.pass(&[PropertyDef::S9b]);
             }
-            Fact::Served {
+            Fact::RequestServed {
                 request: Request::Grant { ttl: requested, .. },
                 response: Response::Granted { id, ttl, .. },
                 ..
@@ -80,7 +80,7 @@ impl FactCheck for StaleLeader {
                 return checks.pass(&[PropertyDef::S2a]);
             }
             // An existing lease keeps its TTL.
-            Fact::Served {
+            Fact::RequestServed {
                 request: Request::GrantOnce { request, .. },
                 response: Response::Granted { id, ttl, .. },
                 ..
@@ -125,14 +125,14 @@ mod tests {
         let response = renewed(10_000);
         let asked = millis(came);
         let came = Duration::from_millis(came);
-        let served = Fact::Served { request: &request, asked, came, response: &response };
+        let served = Fact::RequestServed { request: &request, asked, came, response: &response };
         history.check(served).map_err(|broken| broken.property)
     }
 
     fn leader() -> History<StaleLeader> {
         let mut history = History::<StaleLeader>::default();
         history.holds(Fact::Elected { term: Term(1), leader: MemberId(1) });
-        history.holds(Fact::Leads { term: Term(1) });
+        history.holds(Fact::LeadershipAnnounced { term: Term(1) });
         history.log(1, granted(7, 10_000));
         history
     }
@@ -156,8 +156,12 @@ mod tests {
         let index = LogIndex(1);
         let response = Response::Granted { id: lease(7), ttl, index };
         let asked = millis(0);
-        let served =
-            Fact::Served { request: &request, asked, came: Duration::ZERO, response: &response };
+        let served = Fact::RequestServed {
+            request: &request,
+            asked,
+            came: Duration::ZERO,
+            response: &response,
+        };
         history.check(served).map_err(|broken| broken.property)
     }
 
@@ -181,7 +185,7 @@ mod tests {
             let request = Request::GrantOnce { request, ttl: Ttl::from_secs(20) };
             let response = Response::Granted { id, ttl, index };
             let asked = millis(0);
-            let served = Fact::Served {
+            let served = Fact::RequestServed {
                 request: &request,
                 asked,
                 came: Duration::ZERO,

@@ -24,7 +24,10 @@ pub(crate) struct Atomicity {
 }
 
 impl FactCheck for Atomicity {
-    wants!(Commit Durable Opened Refused Replaced Stands Told Unreadable);
+    wants!(
+        DigestReported DiskReplaced ResponseSent StoreOpened StoreRejected StoreUnreadable
+        TransactionDurable TransactionSubmitted
+    );
 
     fn observe(
         &mut self,
@@ -32,10 +35,10 @@ impl FactCheck for Atomicity {
         fact: &Fact<'_>,
         checks: &mut Judgements,
     ) -> Result<(), Finding> {
-        if matches!(fact, Fact::Opened { .. } | Fact::Replaced) {
+        if matches!(fact, Fact::StoreOpened { .. } | Fact::DiskReplaced) {
             self.unreadable.remove(&scene.member);
         }
-        if let Fact::Opened { stored, rotten: false, .. } = fact {
+        if let Fact::StoreOpened { stored, rotten: false, .. } = fact {
             let opened = (stored.id_salt, stored.applied);
             // A store without a salt gets one at its next commit.
             if let Some((salt, applied)) = self.salts.insert(scene.member, opened)
@@ -47,26 +50,26 @@ impl FactCheck for Atomicity {
             }
         }
         match fact {
-            Fact::Unreadable => {
+            Fact::StoreUnreadable => {
                 self.unreadable.insert(scene.member);
                 Ok(())
             }
-            Fact::Stands { .. } if self.unreadable.contains(&scene.member) => {
+            Fact::DigestReported { .. } if self.unreadable.contains(&scene.member) => {
                 let what =
                     "expected an unreadable store to stop the member, but it runs".to_owned();
                 Err(Finding::new(PropertyDef::S4d, what))
             }
-            Fact::Durable { applied } => {
+            Fact::TransactionDurable { applied } => {
                 self.durable.insert(scene.member, *applied);
                 Ok(())
             }
-            Fact::Replaced => {
+            Fact::DiskReplaced => {
                 self.durable.remove(&scene.member);
                 self.salts.remove(&scene.member);
                 Ok(())
             }
-            Fact::Refused => checks.pass(&[PropertyDef::S4d]),
-            Fact::Opened { stored, difference, rotten: true } => {
+            Fact::StoreRejected => checks.pass(&[PropertyDef::S4d]),
+            Fact::StoreOpened { stored, difference, rotten: true } => {
                 // Rolling back would lose committed data.
                 let lost = self.durable.get(&scene.member).is_some_and(|at| stored.applied < *at);
                 if lost || *difference != Some(None) {
@@ -75,7 +78,7 @@ impl FactCheck for Atomicity {
                 }
                 checks.pass(&[PropertyDef::S4d])
             }
-            Fact::Opened { stored, difference, rotten: false } => {
+            Fact::StoreOpened { stored, difference, rotten: false } => {
                 let durable = self.durable.get(&scene.member).copied().unwrap_or_default();
                 if stored.applied < durable {
                     let what = format!(
@@ -101,20 +104,20 @@ impl FactCheck for Atomicity {
                     Some(None) => checks.pass(&[PropertyDef::S4b]),
                 }
             }
-            Fact::Commit { difference: Some(difference), transaction, .. }
+            Fact::TransactionSubmitted { difference: Some(difference), transaction, .. }
                 if !difference.is_loss() =>
             {
                 let what = format!("at {}: {difference}", transaction.applied);
                 Err(Finding::new(PropertyDef::S4, what).about_difference(difference))
             }
-            Fact::Commit { .. } => checks.pass(&[PropertyDef::S4]),
-            Fact::Told { speaks_of, durable, .. } if speaks_of > durable => {
+            Fact::TransactionSubmitted { .. } => checks.pass(&[PropertyDef::S4]),
+            Fact::ResponseSent { speaks_of, durable, .. } if speaks_of > durable => {
                 let what = format!(
                     "expected durable index {speaks_of} before the response, got {durable}"
                 );
                 Err(Finding::new(PropertyDef::S4a, what).with([Subject::Entry(*speaks_of)]))
             }
-            Fact::Told { .. } => checks.pass(&[PropertyDef::S4a]),
+            Fact::ResponseSent { .. } => checks.pass(&[PropertyDef::S4a]),
             _ => Ok(()),
         }
     }
@@ -132,9 +135,9 @@ mod tests {
 
     fn opened(rotten: bool, difference: Option<Option<Difference>>) -> Result<Checked, Broken> {
         let mut history = History::<Atomicity>::default();
-        history.holds(Fact::Durable { applied: LogIndex(3) });
+        history.holds(Fact::TransactionDurable { applied: LogIndex(3) });
         let stored = Stored { applied: LogIndex(3), ..Stored::default() };
-        history.check(Fact::Opened { stored: &stored, difference, rotten })
+        history.check(Fact::StoreOpened { stored: &stored, difference, rotten })
     }
 
     #[test]
@@ -156,7 +159,8 @@ mod tests {
         let mut history = History::<Atomicity>::default();
         let mut open = |applied, id_salt| {
             let stored = Stored { applied: LogIndex(applied), id_salt, ..Stored::default() };
-            let opened = Fact::Opened { stored: &stored, difference: Some(None), rotten: false };
+            let opened =
+                Fact::StoreOpened { stored: &stored, difference: Some(None), rotten: false };
             history.check(opened).map_err(|broken| broken.property)
         };
         assert_eq!(open(0, 7), Ok(Checked::Holds));
@@ -173,33 +177,33 @@ mod tests {
     #[test]
     fn canary_durable_commit_lost() {
         let mut history = History::<Atomicity>::default();
-        history.holds(Fact::Durable { applied: LogIndex(3) });
+        history.holds(Fact::TransactionDurable { applied: LogIndex(3) });
         let stored = Stored { applied: LogIndex(2), ..Stored::default() };
-        let opened = Fact::Opened { stored: &stored, difference: Some(None), rotten: false };
+        let opened = Fact::StoreOpened { stored: &stored, difference: Some(None), rotten: false };
         assert_eq!(history.check(opened).map_err(|b| b.property), Err(PropertyDef::S4a));
     }
 
     #[test]
     fn canary_runs_on_unreadable_store() {
         let mut history = History::<Atomicity>::default();
-        assert_eq!(history.check(Fact::Unreadable), Ok(Checked::Skipped));
-        let stands = || Fact::Stands { applied: LogIndex(0), digest: Digest::default() };
+        assert_eq!(history.check(Fact::StoreUnreadable), Ok(Checked::Skipped));
+        let stands = || Fact::DigestReported { applied: LogIndex(0), digest: Digest::default() };
         assert_eq!(history.check(stands()).map_err(|b| b.property), Err(PropertyDef::S4d));
-        history.holds(Fact::Opened {
+        history.holds(Fact::StoreOpened {
             stored: &Stored::default(),
             difference: Some(None),
             rotten: false,
         });
         assert_eq!(history.check(stands()), Ok(Checked::Skipped));
-        assert_eq!(history.check(Fact::Unreadable), Ok(Checked::Skipped));
-        assert_eq!(history.check(Fact::Replaced), Ok(Checked::Skipped));
+        assert_eq!(history.check(Fact::StoreUnreadable), Ok(Checked::Skipped));
+        assert_eq!(history.check(Fact::DiskReplaced), Ok(Checked::Skipped));
         assert_eq!(history.check(stands()), Ok(Checked::Skipped));
     }
 
     #[test]
     fn canary_response_before_commit() {
         let mut history = History::<Atomicity>::default();
-        let acknowledged = |speaks_of, durable| Fact::Told {
+        let acknowledged = |speaks_of, durable| Fact::ResponseSent {
             ticket: lessor::Ticket(1),
             asked: true,
             speaks_of: LogIndex(speaks_of),
@@ -220,7 +224,8 @@ mod tests {
         let transaction = transaction(0, 1);
         let revoked = &[];
         let deletes = &[];
-        let commit = Fact::Commit { transaction: &transaction, revoked, deletes, difference };
+        let commit =
+            Fact::TransactionSubmitted { transaction: &transaction, revoked, deletes, difference };
         assert_eq!(history.check(commit).map_err(|b| b.property), Err(PropertyDef::S4));
     }
 }

@@ -18,7 +18,7 @@ pub(crate) struct CommitOrder {
 }
 
 impl FactCheck for CommitOrder {
-    wants!(Commit Opened Repeated WriteFailed);
+    wants!(StoreOpened TransactionRepeated TransactionSubmitted WriteFailed);
 
     fn observe(
         &mut self,
@@ -26,12 +26,13 @@ impl FactCheck for CommitOrder {
         fact: &Fact<'_>,
         checks: &mut Judgements,
     ) -> Result<(), Finding> {
-        if matches!(fact, Fact::Commit { .. }) && self.failed.contains(&scene.member) {
+        if matches!(fact, Fact::TransactionSubmitted { .. }) && self.failed.contains(&scene.member)
+        {
             let what = "expected a failed commit to stop the member, but it continues".to_owned();
             return Err(Finding::new(PropertyDef::S12b, what));
         }
         match fact {
-            Fact::Opened { stored, .. } => {
+            Fact::StoreOpened { stored, .. } => {
                 self.applied_index.insert(scene.member, stored.applied);
                 if self.failed.remove(&scene.member) {
                     return checks.pass(&[PropertyDef::S12b]);
@@ -40,7 +41,7 @@ impl FactCheck for CommitOrder {
             Fact::WriteFailed => {
                 self.failed.insert(scene.member);
             }
-            Fact::Commit { transaction, .. } => {
+            Fact::TransactionSubmitted { transaction, .. } => {
                 let applied_index = self.applied_index.insert(scene.member, transaction.applied);
                 let applied_index = applied_index.unwrap_or_default();
                 if transaction.after != applied_index || transaction.applied <= applied_index {
@@ -52,8 +53,10 @@ impl FactCheck for CommitOrder {
                 }
                 return checks.pass(&[PropertyDef::S12c]);
             }
-            Fact::Repeated { refused: true } => return checks.pass(&[PropertyDef::S12a]),
-            Fact::Repeated { refused: false } => {
+            Fact::TransactionRepeated { refused: true } => {
+                return checks.pass(&[PropertyDef::S12a]);
+            }
+            Fact::TransactionRepeated { refused: false } => {
                 let what = "expected a repeated transaction to fail, but it committed".to_owned();
                 return Err(Finding::new(PropertyDef::S12a, what));
             }
@@ -78,7 +81,7 @@ mod tests {
         let transaction = &transaction(after, applied);
         let revoked = &[];
         let deletes = &[];
-        let commit = Fact::Commit { transaction, revoked, deletes, difference: None };
+        let commit = Fact::TransactionSubmitted { transaction, revoked, deletes, difference: None };
         history.check(commit).map_err(|broken| broken.property)
     }
 
@@ -97,7 +100,7 @@ mod tests {
         history.holds(Fact::WriteFailed);
         assert_eq!(commit(&mut history, 0, 1), Err(PropertyDef::S12b));
         let stored = Stored::default();
-        let opened = Fact::Opened { stored: &stored, difference: Some(None), rotten: false };
+        let opened = Fact::StoreOpened { stored: &stored, difference: Some(None), rotten: false };
         assert_eq!(history.check(opened), Ok(Checked::Holds));
         assert_eq!(commit(&mut history, 0, 1), Ok(Checked::Holds));
     }
@@ -105,8 +108,8 @@ mod tests {
     #[test]
     fn canary_duplicate_transaction_commits() {
         let mut history = History::<CommitOrder>::default();
-        assert_eq!(history.check(Fact::Repeated { refused: true }), Ok(Checked::Holds));
-        let taken = history.check(Fact::Repeated { refused: false });
+        assert_eq!(history.check(Fact::TransactionRepeated { refused: true }), Ok(Checked::Holds));
+        let taken = history.check(Fact::TransactionRepeated { refused: false });
         assert_eq!(taken.map_err(|broken| broken.property), Err(PropertyDef::S12a));
     }
 }

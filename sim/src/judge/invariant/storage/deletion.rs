@@ -8,7 +8,7 @@ use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, PropertyDef,
 pub(crate) struct Deletion;
 
 impl FactCheck for Deletion {
-    wants!(Commit);
+    wants!(TransactionSubmitted);
 
     fn observe(
         &mut self,
@@ -16,7 +16,7 @@ impl FactCheck for Deletion {
         fact: &Fact<'_>,
         checks: &mut Judgements,
     ) -> Result<(), Finding> {
-        let Fact::Commit { revoked, deletes, difference, .. } = fact else {
+        let Fact::TransactionSubmitted { revoked, deletes, difference, .. } = fact else {
             return Ok(());
         };
         let caused = revoked.iter().filter(|(_, items)| !items.is_empty()).map(Some);
@@ -82,8 +82,12 @@ mod tests {
     ) -> Result<Checked, Broken> {
         let transaction = transaction(0, 1);
         let deletes = deletes.iter().collect::<Vec<_>>();
-        let commit =
-            Fact::Commit { transaction: &transaction, revoked, deletes: &deletes, difference };
+        let commit = Fact::TransactionSubmitted {
+            transaction: &transaction,
+            revoked,
+            deletes: &deletes,
+            difference,
+        };
         History::<Deletion>::default().check(commit)
     }
 

@@ -8,7 +8,7 @@ use crate::judge::invariant::{Fact, FactCheck, Finding, Judgements, PropertyDef,
 pub(crate) struct HostKeys;
 
 impl FactCheck for HostKeys {
-    wants!(DataCompared KeysLeft KeysWrong);
+    wants!(DataCompared KeysScanned KeysWrong);
 
     fn observe(
         &mut self,
@@ -26,7 +26,7 @@ impl FactCheck for HostKeys {
                     "expected the host's data to match its commands and revokes, but it differs";
                 Err(Finding::new(PropertyDef::S20, what.to_owned()))
             }
-            Fact::DataCompared { differs: false } | Fact::KeysLeft { .. } => {
+            Fact::DataCompared { differs: false } | Fact::KeysScanned => {
                 checks.pass(&[PropertyDef::S20])
             }
             _ => Ok(()),
@@ -51,7 +51,7 @@ mod tests {
     #[test]
     fn canary_host_key_missing() {
         let mut history = History::<HostKeys>::default();
-        assert_eq!(history.check(Fact::KeysLeft { overdue: false }), Ok(Checked::Holds));
+        assert_eq!(history.check(Fact::KeysScanned), Ok(Checked::Holds));
         let wrong = Fact::KeysWrong { what: "key a is gone", lease: Some(lease(7)) };
         let broken = history.check(wrong).expect_err("it is wrong");
         assert_eq!((broken.property, broken.lease), (PropertyDef::S20, Some(lease(7))));
