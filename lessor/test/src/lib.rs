@@ -71,6 +71,7 @@
 mod arbitrary;
 mod backend;
 mod call;
+mod delays;
 mod directory;
 mod failure;
 mod guarantees;

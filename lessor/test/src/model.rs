@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use lessor::{Config, Ttl};
 
+use crate::delays::Delays;
 use crate::{Guarantees, HostError, Step};
 
 /// How late a lease may end, as with a host that looks at its timer once a second.
@@ -119,17 +120,6 @@ pub struct Exchange<M: Model> {
     pub(crate) delays: Delays,
 }
 
-/// What rightly makes a lease last longer than its TTL.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Delays {
-    pub(crate) min_ttl: Ttl,
-    pub(crate) extend: Duration,
-    /// When a process last became the primary, which restarts every lease.
-    pub(crate) promoted_at: Duration,
-    /// When the host was last denied a turn.
-    pub(crate) stalled_until: Duration,
-}
-
 #[doc(hidden)]
 pub enum Event<'a, M: Model> {
     Began(&'a Config, Guarantees),
@@ -152,8 +142,6 @@ impl<M: Model> Exchange<M> {
     }
 
     pub(crate) fn latest_end(&self, renewed: Duration, ttl: Ttl) -> Duration {
-        let Delays { min_ttl, extend, promoted_at, stalled_until } = self.delays;
-        let since = renewed.max(promoted_at.saturating_add(extend));
-        since.saturating_add(ttl.max(min_ttl).into()).max(stalled_until)
+        self.delays.latest_end(renewed, ttl)
     }
 }

@@ -56,11 +56,14 @@ impl Checker for Witness {
                     truth.samples.insert(key, sample(event, member, shows, truth.ppm.get(&key.1)));
                 }
             }
-            Kind::Committed(Entry { proposal: Some(Proposal { command, .. }), .. }) => {
-                if let Command::Attach { items, .. } | Command::Claim { items, .. } = command {
-                    truth.tickets.extend(items.iter().filter_map(ticket));
-                }
-            }
+            Kind::Committed(Entry {
+                proposal:
+                    Some(Proposal {
+                        command: Command::Attach { items, .. } | Command::Claim { items, .. },
+                        ..
+                    }),
+                ..
+            }) => truth.tickets.extend(items.iter().filter_map(ticket)),
             Kind::ClockSet { ppm, .. } => {
                 truth.ppm.insert(key.1, ppm);
                 truth.samples.remove(&key);

@@ -15,10 +15,13 @@ impl Names {
         let newest = rosters.iter().flatten().max_by_key(|roster| roster.committed);
         let resolve = |((name, address), own): (&(String, String), &Option<Roster>)| {
             let first = member_id(name);
-            let there =
+            let at_address =
                 own.as_ref().map(|own| own.member).or_else(|| Some(newest?.at(address)?.member));
             let is_gone = newest.is_some_and(|roster| roster.get(first).is_none());
-            (name.clone(), there.filter(|id| is_gone && is_replacement_id(*id)).unwrap_or(first))
+            (
+                name.clone(),
+                at_address.filter(|id| is_gone && is_replacement_id(*id)).unwrap_or(first),
+            )
         };
         Self { listed: members.iter().zip(rosters).map(resolve).collect(), newest: newest.cloned() }
     }

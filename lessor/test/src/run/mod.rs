@@ -11,9 +11,10 @@ use self::backup::Backup;
 use self::calls::Pending;
 use self::faults::{Armed, DiskErrors};
 use self::process::Process;
+use crate::delays::Delays;
 use crate::failure::{Property, Violation, pasted_test};
 use crate::history::moment;
-use crate::model::{Delays, Event};
+use crate::model::Event;
 use crate::transcript::Recorder;
 use crate::{
     Directory, Exchange, Failure, Guarantees, Host, HostError, Leases, Model, Restore, Step,
@@ -187,7 +188,7 @@ impl<'h, M: Model> Run<'h, M> {
         let directory = Directory::new().expect("a temporary directory can be created");
         let mut model = M::default();
         model.hear(Event::Began(&config, guarantees));
-        let Config { min_ttl, extend, .. } = config;
+        let delays = Delays::new(&config);
         Self {
             host: Erased { ..*host },
             recorder: Recorder::new(directory.clone()),
@@ -199,12 +200,7 @@ impl<'h, M: Model> Run<'h, M> {
             stage: Stage::Steps,
             now: Duration::ZERO,
             origin: Duration::ZERO,
-            delays: Delays {
-                min_ttl,
-                extend,
-                promoted_at: Duration::ZERO,
-                stalled_until: Duration::ZERO,
-            },
+            delays,
             processes: (0..=u8::from(guarantees.has_standby())).map(|_| None).collect(),
             primary: 0,
             active: 0,
@@ -347,7 +343,7 @@ impl<'h, M: Model> Run<'h, M> {
                 self.recorder
                     .push(self.now, format_args!("the host is busy until {}", moment(end)));
                 self.now = end;
-                self.delays.stalled_until = Duration::MAX;
+                self.delays.handle_stall();
                 Ok(())
             }
             Step::PauseStandby(millis) => {

@@ -126,7 +126,7 @@ impl<M: Model> Run<'_, M> {
     pub(super) fn wait_until(&mut self, end: Duration) -> Result<(), Stop> {
         while self.next_turn(end)? {}
         self.now = self.now.max(end);
-        self.delays.stalled_until = self.delays.stalled_until.min(self.now);
+        self.delays.handle_turn(self.now);
         Ok(())
     }
 
@@ -154,7 +154,7 @@ impl<M: Model> Run<'_, M> {
             let Some(due) = deadline.filter(|at| *at <= now) else {
                 process.timer = deadline;
                 if number == self.primary {
-                    self.delays.stalled_until = self.delays.stalled_until.min(self.now);
+                    self.delays.handle_turn(self.now);
                 }
                 return Ok(());
             };

@@ -36,7 +36,7 @@ impl<M: Model> Run<'_, M> {
         let Some(request) = request else { return Ok(()) };
         self.is_served = false;
         self.pending.values_mut().for_each(|call| call.must_be_served = false);
-        self.delays.promoted_at = Duration::MAX;
+        self.delays.handle_vacancy();
         self.forget_if_volatile();
         self.call(at, request, true)?;
         self.forget_if_volatile();
@@ -51,7 +51,7 @@ impl<M: Model> Run<'_, M> {
     }
 
     fn find_primary(&mut self, preferred: usize) -> Result<(), Stop> {
-        self.delays.promoted_at = Duration::MAX;
+        self.delays.handle_vacancy();
         let mut running =
             Vec::from_iter((0..self.processes.len()).filter(|it| self.processes[*it].is_some()));
         running.sort_by_key(|process| *process != preferred);
@@ -63,7 +63,7 @@ impl<M: Model> Run<'_, M> {
                     self.primary = process;
                     self.is_served = true;
                     self.is_restored = false;
-                    self.delays.promoted_at = self.now;
+                    self.delays.handle_promotion(self.now);
                     return Ok(());
                 }
                 if self.has_had_disk_error(process) {

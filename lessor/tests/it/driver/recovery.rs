@@ -221,6 +221,17 @@ async fn unannounced_copy_on_local_log_repeats_no_id_or_token() {
     assert!(id != lost_id && token > lost_token, "{id} at {token}, {lost_id} at {lost_token}");
 }
 
+/// The copy has the salt of its original, and starts at the same index. So only the drawn salt keeps their IDs apart.
+#[tokio::test]
+async fn copy_repeats_no_id_although_the_clock_repeats() {
+    let clock = || SetClock(TokioRuntime::new(), Some(1_800_000_000_000_000));
+    let store = Shared(Arc::new(Mutex::new(MemoryBackend::new().with_id_salt(7))));
+    let copy = store.copy();
+    let (lost_id, lost_token) = first_grant(clock(), &store).await;
+    let (id, token) = first_grant(clock(), &copy).await;
+    assert!(token == lost_token && id != lost_id, "{id} at {token}, {lost_id} at {lost_token}");
+}
+
 #[tokio::test]
 async fn runs_on_a_manual_clock_repeat() {
     let run = async || first_grant(SetClock(TokioRuntime::new(), None), &Shared::default()).await;

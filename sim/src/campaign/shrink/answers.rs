@@ -1,4 +1,5 @@
-//! Gives the requests that set the scene their `answer`, so that a file that loses its schedule fails.
+//! Adds `answer = "ok"` to the writes of a shrunk scenario that its failure depends on. If a later change of timing makes
+//! one of them fail, the scenario then fails too, and does not pass without reaching its bug.
 
 use std::time::Duration;
 
