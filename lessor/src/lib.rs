@@ -39,6 +39,12 @@
 //! | Leases in your service of one process | [`Standalone`] | No sessions or watches, and you commit its changes with your own | `bare-core.md` |
 //! | Our sessions, locks and watches on your log | `driver::Bridge`; without tokio, `Replica` | Your entries change format, and your log must keep a contract | `own-log.md`, `own-host.md` |
 //!
+//! # Testing your code
+//!
+//! The crate `lessor-test` runs a service of one process under kills and power cuts, in an ordinary `cargo test`
+//! (`docs/use/property-tests.md`). The crate `lessor-sim` runs a cluster and its clients in virtual time, and replays each
+//! failure from a seed (`docs/simulate/applications.md`).
+//!
 //! # Layers
 //!
 //! ```text
