@@ -11,6 +11,9 @@ use crate::campaign::{deadline, fingerprint};
 use crate::host::{Job, Options};
 use crate::scenario::Script;
 
+/// The first replay may always take this long, so that a short limit still gives the failure itself.
+const LEAST_TIME: Duration = Duration::from_secs(3);
+
 /// Replays a scenario within a time limit. If it does not fail, says that there is nothing to `verb`, and returns the
 /// exit code.
 pub(super) fn reproduce(
@@ -20,7 +23,7 @@ pub(super) fn reproduce(
     interrupt: &Interrupt,
     verb: &str,
 ) -> Result<Replayed, u8> {
-    let first = deadline::within(time, &interrupt.flag(), |cancelled| {
+    let first = deadline::within(time.max(LEAST_TIME), &interrupt.flag(), |cancelled| {
         let options = Options { give_up: Some(cancelled.clone()), ..Options::default() };
         Replayed::of(&tool.testbed, what, scenario, Job::Trace(&options))
     });

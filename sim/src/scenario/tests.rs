@@ -116,7 +116,7 @@ fn every_feature_round_trips() {
 
 #[test]
 fn write_omits_defaults() {
-    let text = "# Told\n#\n# in lines.\nschema = 12\nmembers = 1\nduration = \"1.5s\"\ntimes_from = \"start\"\n\n\
+    let text = "# Told\n#\n# in lines.\nschema = 13\nmembers = 1\nduration = \"1.5s\"\ntimes_from = \"start\"\n\n\
         [deployment]\ncustom_storage = true\n\n\
         [log]\nname = \"modelled\"\nelection_timeout = \"off\"\n\n\
         [[step]]\nat = \"250ms\"\ngrant = { lease = 7, ttl = \"2h\" }\n\n\
@@ -124,7 +124,7 @@ fn write_omits_defaults() {
         [[expect]]\nat = \"1s\"\nprimary = \"none\"\n";
     assert_eq!(scenario(text).to_toml(), text);
     let defaults = text
-        .replace("schema = 12\n", "schema = 11\nseed = 0\n")
+        .replace("schema = 13\n", "schema = 11\nseed = 0\n")
         .replace("[log]", "[config]\nqueue = 4096\n[log]\ncommit_delay = \"2ms\"")
         .replace("member = 1 }", "member = 1, when = \"now\", unsynced = \"drop\" }");
     assert_eq!(scenario(&defaults).to_toml(), text);
@@ -427,10 +427,10 @@ fn invalid_expectations() {
 fn invalid_header() {
     let cases = [
         (
-            "schema = 13\nnew_field = 1",
-            "x.toml:1: the scenario has schema 13, but this version replays schemas 1 to 12; use the lessor-sim that it was written for",
+            "schema = 14\nnew_field = 1",
+            "x.toml:1: the scenario has schema 14, but this version replays schemas 1 to 13; use the lessor-sim that it was written for",
         ),
-        ("duration = \"1s\"", "x.toml:1: `schema` is missing; add it, for example schema = 12"),
+        ("duration = \"1s\"", "x.toml:1: `schema` is missing; add it, for example schema = 13"),
         (
             "schema = 1\nmembers = 8\nduration = \"1s\"",
             "x.toml:2: members is 8, but must be 1 to 7",
@@ -447,8 +447,8 @@ fn invalid_header() {
     for (text, expected) in cases {
         assert_eq!(refusal(text), expected);
     }
-    let other = Script::from_toml("x.toml", "schema = 13");
-    assert!(matches!(other, Err(ScenarioError::OtherSchema { found: 13, line: 1, .. })));
+    let other = Script::from_toml("x.toml", "schema = 14");
+    assert!(matches!(other, Err(ScenarioError::OtherSchema { found: 14, line: 1, .. })));
     let wrong = Script::from_toml("x.toml", "schema = ");
     assert!(matches!(wrong, Err(ScenarioError::Invalid { line: 1, .. })));
 }

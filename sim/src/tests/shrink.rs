@@ -132,8 +132,8 @@ fn candidate_that_hangs_is_rejected() {
     let opens = Arc::new(AtomicU32::new(0));
     let counted = opens.clone();
     let testbed = Testbed::new().backend("forgetful", move |_| {
-        // The original opens its store twice, so this is in a candidate.
-        if counted.fetch_add(1, Ordering::Relaxed) == 3 {
+        // The original runs twice, and each run opens its store twice. So this is in a candidate.
+        if counted.fetch_add(1, Ordering::Relaxed) == 4 {
             let (_sender, never) = std::sync::mpsc::channel::<()>();
             never.recv().unwrap_err();
         }
@@ -141,6 +141,8 @@ fn candidate_that_hangs_is_rejected() {
     });
     let text = "schema = 8\nstore = 'forgetful'\nduration = '9s'\nstep = [{ at = '1s', grant = { ttl = '20s' } },
         { at = '2s', leases = { limit = 1 } }, { at = '3s', kill = { member = 1, for = '1s' } }]";
-    let short = shrink(&testbed, &Script::from_toml("x", text).unwrap(), "S4b");
-    assert!(short.steps.len() < 3 && opens.load(Ordering::Relaxed) > 4, "{}", short.to_toml());
+    let scenario = Script::from_toml("x", text).unwrap();
+    let goal = crate::campaign::fingerprint(&testbed.replay(&scenario));
+    let short = shrink(&testbed, &scenario, &goal);
+    assert!(short.steps.len() < 3 && opens.load(Ordering::Relaxed) > 5, "{}", short.to_toml());
 }

@@ -179,8 +179,11 @@ impl World {
                 self.disturb_links(step, fault, &format!("member {member} is cut off"))
             }
             Fault::Partition { ref side, .. } => {
-                let side = text::list(side, "none");
-                let words = format!("members {side} are cut off from the others");
+                let who = match &side[..] {
+                    [member] => format!("member {member} is"),
+                    _ => format!("members {} are", text::list(side, "none")),
+                };
+                let words = format!("{who} cut off from the others");
                 self.disturb_links(step, fault, &words)
             }
             Fault::Block { from, to, .. } => {

@@ -117,7 +117,7 @@ impl World {
         let promotion = self.steps.time_demoted(step).map(|time| self.now().saturating_add(time));
         if let Some(at) = promotion {
             self.agenda.plan(at, Due::Promote(step, member));
-            self.steps.begin_demotion(self.run.now(), step, member);
+            self.steps.begin_demotion(step, member);
         }
         self.steps.set_end(step, promotion.unwrap_or(self.now()));
         self.check_answer(step);

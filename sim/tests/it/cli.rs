@@ -86,9 +86,9 @@ fn invalid_scenario_exits_2() {
 
 #[test]
 fn unsupported_schema_rejected() {
-    let (code, message) = refused("schema = 13\n");
+    let (code, message) = refused("schema = 14\n");
     assert_eq!(code, 125);
-    assert!(message.contains("schema 13, but this version replays schemas 1 to 12"), "{message}");
+    assert!(message.contains("schema 14, but this version replays schemas 1 to 13"), "{message}");
 }
 
 #[test]

@@ -222,7 +222,7 @@ fn events_file_with_holds_renders() {
         (stored, &[("app-1", true), ("app-1", false)][..]),
         (&released, &overlap),
         (&current, &overlap[..3]),
-        (include_str!("../fixtures/events-4.jsonl"), &[("app-1", true)]),
+        (include_str!("../fixtures/events-4.jsonl"), &[("app-1", true), ("app-1", false)]),
     ] {
         let has_flags =
             events.contains("\"election\":true") || events.contains("\"deferred\":true");

@@ -30,8 +30,7 @@ fn has(lines: &[String], part: &str) -> bool {
 #[test]
 fn demotion_explains_a_lasting_lease() {
     let lines = evidence("run", &demoted());
-    for part in ["demote: done", "demoted", "promoted, 1 leases", "lease 7 has 11s left (promote)"]
-    {
+    for part in ["demote: done", "demoted", "promoted, 1 lease", "lease 7 has 11s left (promote)"] {
         assert!(has(&lines, part), "{part}: {lines:#?}");
     }
     assert!(!has(&lines, "F  apply") && !has(&lines, "commit"), "{lines:#?}");

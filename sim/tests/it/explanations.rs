@@ -26,7 +26,7 @@ const FILES: [(&str, &str); 12] = [
     ("LEASES, { wait = '20s', lookup = { lease = 1 } }, NOISE]\nexpect = [{ lease = 1, remaining_at_most = '45s' }]", "(promote)"),
     ("{ recipe = { op = 'lock', ttl = '3s' } }, { recipe = { op = 'lock', client = 'app-2' } }, NOISE,
       { client = { client = 'app-1', action = 'kill' } }]\nexpect = [{ lock = 'x', holder = 'app-1' }]", "kill"),
-    ("LEASES, { isolate = { member = 'follower', for = '2s' } }, { stop = { member = 'leader', for = '1s' }, as = 'old' }]
+    ("LEASES, { kill = { member = 'follower', for = '2s' } }, { stop = { member = 'leader', for = '9s' }, as = 'old' }]
       expect = [{ within = '5s', primary = 'old' }]", "stop"),
 ];
 

@@ -71,8 +71,10 @@ fn counts_saves_and_shrinks_a_missed_expectation() {
         assert!(text.contains(part) && here.read("all.html").contains(part), "{part}: {text}");
     }
     assert!(
-        text.ends_with(&format!("\nexpectation failed: {} of 12 seeds failed\n", missed.len()))
-            && !text.contains("safety"),
+        text.contains(&format!(
+            "\nexpectation failed: {} of 12 seeds failed; expect",
+            missed.len()
+        )) && !text.contains("safety"),
         "{text}"
     );
 

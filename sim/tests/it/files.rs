@@ -295,7 +295,7 @@ fn work_past_the_budget_is_refused() {
         let here = Directory::with(&[("x.toml", &file(body))]);
         let error = here.sim("run x.toml", 2);
         assert!(error.contains("the limit is 100000000; reduce"), "{error}");
-        assert!(here.sim("replay x.toml --scenario", 0).contains("schema = 12"));
+        assert!(here.sim("replay x.toml --scenario", 0).contains("schema = 13"));
     }
     let load = |body| Testbed::new().validate(&Script::from_toml("x", &file(body)).unwrap());
     load("herd = [{ leases = 1000000, ttl = '30s', client = 'etcd' }]").unwrap();

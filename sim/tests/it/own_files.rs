@@ -176,7 +176,7 @@ fn registered_parts_are_the_default_of_a_file() {
         let file = Script::from_toml("x", &format!("{text}\nduration = '1s'")).unwrap();
         for file in [Script::from_toml("x", &file.to_toml()).unwrap(), file] {
             assert_eq!(
-                testbed.replay(&file).trace.to_string().contains("store mine"),
+                testbed.replay(&file).trace.to_string().contains("the store \"mine\""),
                 is_mine,
                 "{text}"
             );

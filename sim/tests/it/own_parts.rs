@@ -421,7 +421,7 @@ fn canary_own_store_loses_leases() {
 #[test]
 fn first_input_may_change_the_state() {
     let steps = [RESTART[0], (7, "revoke = { lease = 7, member = 1 }"), (8, RESTART[1].1)];
-    for (store, start) in [(Store::Own, ", 1 leases"), (Store::Volatile, "#0, 0 leases")] {
+    for (store, start) in [(Store::Own, ", 1 lease"), (Store::Volatile, "#0, 0 leases")] {
         let bug = Some(Bug::NoFollowerRole);
         let parts =
             Parts { store, replication: Replication::Seat, tap: Tapping::WithoutOpened, bug };

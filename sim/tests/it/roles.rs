@@ -299,6 +299,6 @@ fn mistakes_are_refused() {
         assert!(error.starts_with(&format!("x:6: {message}")), "{body}: {error}");
     }
     let error = |text: &str| Script::from_toml("x", text).unwrap_err().to_string();
-    assert!(error("duration = '1s'").ends_with("schema = 12"));
+    assert!(error("duration = '1s'").ends_with("schema = 13"));
     assert!(error(&text("raft", "").replace("'1s'", "'99ms'")).ends_with("must be 100ms to 60s"));
 }

@@ -40,8 +40,7 @@ impl<'a> Failures<'a> {
         Self { tool, file, state: Mutex::default() }
     }
 
-    /// Saves the first few failures of each kind, and returns a message for the very first. A missed expectation gets
-    /// none, because it is an answer, which the summary gives.
+    /// Saves the first few failures of each kind, and returns a message for the very first.
     pub(super) fn add(&self, outcome: &Outcome, scenario: &Script) -> Option<String> {
         let Outcome { seed, fingerprint, .. } = outcome;
         if fingerprint.is_empty() {
@@ -55,11 +54,15 @@ impl<'a> Failures<'a> {
         if number <= kept(fingerprint) {
             self.save(outcome);
         }
-        (number == 1 && fingerprint != EXPECTATION).then(|| {
+        (number == 1).then(|| {
+            let file = self.file.map(|file| format!("{}, ", file.name)).unwrap_or_default();
+            // A missed expectation is an answer, which the summary gives.
+            if fingerprint == EXPECTATION {
+                return format!("{file}seed {seed}: missed, and saved in {}", self.directory(outcome).display());
+            }
             format!(
-                "{}: {}seed {seed}: {}\n  reproduce with: {} replay {}\n  saved in: {}\n  timeline: {}",
+                "{}: {file}seed {seed}: {}\n  reproduce with: {} replay {}\n  saved in: {}\n  timeline: {}",
                 Heading::new(self.tool, verdict_of(outcome), [fingerprint]).word,
-                self.file.map(|file| format!("{}, ", file.name)).unwrap_or_default(),
                 outcome.findings.first().unwrap_or(fingerprint),
                 self.tool.called.command,
                 self.argument(outcome),

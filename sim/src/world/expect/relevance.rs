@@ -194,14 +194,11 @@ impl World {
 
     /// Discounts the demotions with a `for` whose member its own log has promoted again.
     pub(in crate::world) fn discount_ended_demotions(&mut self, promoted: MemberId) {
-        for (step, lasted) in self.steps.end_demotions(self.run.now(), promoted) {
+        const WHY: &str = "its member was elected and promoted again before the end of `for`; only a \
+            standalone member stays demoted, so set `log.name = \"local\"`";
+        for step in self.steps.end_demotions(promoted) {
             if self.allows_faults() && self.scenario.steps[step].position.is_some() {
-                let why = format!(
-                    "its member was elected and promoted again after about {} s; only a standalone \
-                     member stays demoted, so set `log.name = \"local\"`",
-                    lasted.as_secs_f64().round()
-                );
-                self.discount(step, &why);
+                self.discount(step, WHY);
             }
         }
     }

@@ -36,8 +36,8 @@ pub(crate) struct Steps {
     ends: BTreeMap<usize, Duration>,
     /// The entries that are known to be those of a step's request.
     owned: BTreeSet<LogIndex>,
-    /// The demotions with a `for` that are in effect, each with its member and its start.
-    demotions: Vec<(usize, MemberId, Duration)>,
+    /// The demotions with a `for` that are in effect, each with its member.
+    demotions: Vec<(usize, MemberId)>,
 }
 
 struct Retry {
@@ -229,19 +229,14 @@ impl Steps {
         self.all[step].downtime.map(|span| span.0)
     }
 
-    pub(crate) fn begin_demotion(&mut self, now: Duration, step: usize, member: MemberId) {
-        self.demotions.push((step, member, now));
+    pub(crate) fn begin_demotion(&mut self, step: usize, member: MemberId) {
+        self.demotions.push((step, member));
     }
 
-    /// Returns the demotions that the promotion of a member has cut short, each with how long it has lasted. Those of
-    /// other members have ended in a handover.
-    pub(crate) fn end_demotions(
-        &mut self,
-        now: Duration,
-        promoted: MemberId,
-    ) -> Vec<(usize, Duration)> {
-        let own = self.demotions.drain(..).filter(|(_, member, _)| *member == promoted);
-        own.map(|(step, _, began)| (step, now - began)).collect()
+    /// Returns the demotions that the promotion of a member has cut short. Those of other members have ended in a handover.
+    pub(crate) fn end_demotions(&mut self, promoted: MemberId) -> Vec<usize> {
+        let own = self.demotions.drain(..).filter(|(_, member)| *member == promoted);
+        own.map(|(step, _)| step).collect()
     }
 
     /// The recipient of the step's next retry.

@@ -62,7 +62,7 @@ fn answer_is_that_of_the_last_attempt() {
     let served = edited(&refused, "'not-primary'", "'ok'");
     let summary = fuzz(&served, 2, 0);
     assert!(
-        summary.contains("in 2 seeds only a retry got the answer, at worst after 19."),
+        summary.contains("in 2 seeds only a retry got the answer, at worst after 19"),
         "{summary}"
     );
     assert!(!fuzz(&edited(&served, "at = '+1s', ", ""), 2, 0).contains("retry"));

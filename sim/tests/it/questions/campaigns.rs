@@ -95,7 +95,7 @@ fn shrunk_failover_has_a_new_primary() {
         here.sim("shrink a.toml --time 1h -o short.toml", 1);
         let trace = here.sim("replay short.toml", 1);
         assert!(
-            here.read("short.toml").contains("members = 3") && trace.contains("promoted, 1 leases"),
+            here.read("short.toml").contains("members = 3") && trace.contains("promoted, 1 lease"),
             "{trace}"
         );
     }

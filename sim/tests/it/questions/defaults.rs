@@ -59,7 +59,7 @@ fn member_that_joins_is_added_to_the_founders() {
     let text = short(&format!(
         "{HERD}\nstep = [{{ join = {{ member = 4 }} }}, {{ leave = {{ member = 'leader' }} }}]\nexpect = [{{ lapsed = 0 }}]"
     ));
-    for text in [&text, &edited(&text, "schema = 12", "schema = 9")] {
+    for text in [&text, &edited(&text, "schema = 13", "schema = 9")] {
         assert!(fuzz(text, 1, 0).contains("assumed: a cluster of 3;"));
     }
     for refused in [format!("{text}\nmembers = 3"), edited(&text, "join", "crash")] {
@@ -212,13 +212,17 @@ fn miss_is_brief_and_shows_its_cause() {
         "{printed}"
     );
     assert_eq!(printed.matches(" replay ").count(), 1, "{printed}");
-    let advice =
-        "give herd-1 a range: ttl = \"30s..90s\"\nexpectation failed: 6 of 6 seeds failed\n";
-    assert!(printed.ends_with(advice), "{printed}");
+    let answer =
+        "\nexpectation failed: 6 of 6 seeds failed; expect = { lapsed = 0 } was missed in 6\n";
+    assert!(
+        printed.ends_with(answer) && printed.contains("a range: ttl = \"30s..90s\""),
+        "{printed}"
+    );
+    assert_eq!(printed.matches("could not renew in time").count(), 1, "{printed}");
     let after = |start| printed.split_once(start).unwrap().1.split_whitespace().next().unwrap();
     let saved = after("for example in ");
     for key in [
-        "schema = 12",
+        "schema = 13",
         "members = 3",
         "name = \"raft\"",
         "over = \"10s\"",
@@ -227,8 +231,10 @@ fn miss_is_brief_and_shows_its_cause() {
     ] {
         assert!(here.read(saved).contains(key), "{key}");
     }
-    let trace =
-        here.sim(&format!("replay {saved} --lease {} --events a.jsonl", after("first herd-1/")), 1);
+    let trace = here.sim(
+        &format!("replay {saved} --lease {} --events a.jsonl", after("the holder of lease ")),
+        1,
+    );
     let trace = String::from_iter(trace.lines().filter(|it| !it.starts_with("  |")));
     for text in [&printed, &trace, &here.read("a.jsonl")] {
         assert!(

@@ -50,7 +50,7 @@ fn saved_failure_has_the_draws_and_what_follows_from_them() {
         );
     }
     let trace = here.sim(&format!("replay {saved}"), 1);
-    assert!(trace.contains("log raft") && trace.contains("min_ttl 4s"), "{trace}");
+    assert!(trace.contains("the log \"raft\"") && trace.contains("min_ttl 4s"), "{trace}");
     assert!(here.sim("merge all.json", 1).contains(saved));
 }
 
