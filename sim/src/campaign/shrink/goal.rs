@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use lessor::Request;
+
 use crate::campaign::fingerprint::{EXPECTATION, fails_like};
 use crate::host::{Job, Options, Testbed};
 use crate::record::fulfilment::{Fulfilment, Miss};
@@ -73,7 +75,7 @@ impl<'a> Goal<'a> {
         }
     }
 
-    /// A missed expectation keeps the kinds and times of its remaining steps, and the settings of its clients. With others
+    /// A missed expectation keeps the kinds, leases and times of its remaining steps, and the settings of its clients. With others
     /// it could be missed for another reason, such as a client that has not yet renewed.
     pub(super) fn keeps_steps(&self, original: &Script, candidate: &Script) -> bool {
         let originals =
@@ -81,6 +83,7 @@ impl<'a> Goal<'a> {
         let timeout = |step: &ScriptStep| {
             if let Instruction::Request { timeout, .. } = step.action { timeout } else { None }
         };
+        let lease = |step: &ScriptStep| step.action.as_request().and_then(Request::lease);
         let client =
             |it: &Herd| (it.renew_every, it.until, it.timeout, it.keep_alive, it.drift_ppm);
         let has_client = |herd: &Herd| {
@@ -93,6 +96,7 @@ impl<'a> Goal<'a> {
                 it.at == step.at
                     && it.action.name() == step.action.name()
                     && timeout(it) == timeout(step)
+                    && lease(it) == lease(step)
                     && step.length().is_none_or(|own| Some(own) == it.length())
             })
         };
