@@ -400,7 +400,7 @@ fn flight_records(release: Release) -> Vec<Value> {
 }
 
 /// The events embedded in a page, decoded as `unpack` in its script does.
-fn events_in(page: &str) -> String {
+pub(crate) fn events_in(page: &str) -> String {
     fn varint(bytes: &mut &[u8]) -> usize {
         let byte = usize::from(*bytes.split_off_first().unwrap());
         if byte < 128 { byte } else { byte - 128 + 128 * varint(bytes) }

@@ -143,6 +143,22 @@ fn signal_cancels_a_long_seed_and_sigkill_leaves_no_file() {
 }
 
 #[test]
+fn signal_ends_the_first_replay_of_a_search() {
+    let here = Directory::with(&[("q.toml", LONG)]);
+    for (command, cue) in [("shrink", "shrinking"), ("why", "looking for")] {
+        let arguments = format!("{command} q.toml --time 1h");
+        assert_eq!(signalled(&here, "", &arguments, cue, &["TERM"]), Some(130));
+    }
+}
+
+#[test]
+fn interrupted_run_is_not_called_clean() {
+    let here = Directory::with(&[("q.toml", LONG)]);
+    assert_eq!(signalled(&here, "", "run q.toml >out", "replaying", &["TERM"]), Some(130));
+    assert!(here.read("out").contains("interrupted: 0 passed"), "{}", here.read("out"));
+}
+
+#[test]
 fn time_ends_a_long_seed_and_nohup_is_spared() {
     let here = Directory::with(&[("q.toml", LONG)]);
     let arguments = "fuzz q.toml --time 1s --jobs 1";

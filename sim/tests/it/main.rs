@@ -24,6 +24,7 @@ mod layering;
 #[cfg(target_os = "linux")]
 mod own_files;
 mod own_parts;
+mod plain_output;
 mod questions;
 mod roles;
 mod scenarios;

@@ -43,7 +43,7 @@ impl FactCheck for Admission {
         let queue = self.members.entry(scene.member).or_default();
         match fact {
             Fact::RequestInFlight { call, request } => {
-                queue.waiting.push(scene.now, *call, request)
+                queue.waiting.push(scene.now, *call, request);
             }
             Fact::CallEnded { call, unknown: false, .. } => _ = queue.waiting.remove_call(*call),
             Fact::CallEnded { call, request, unknown: true }
