@@ -38,6 +38,7 @@ impl<C: Draw> Arbitrary for Step<C> {
                 Box::new(times.shrink().map(move |times| Self::Repeat(times, choices.clone())))
             }
             Self::Call(_)
+            | Self::StopProbes
             | Self::Demote
             | Self::Promote
             | Self::PauseStandby(_)

@@ -43,6 +43,9 @@ pub enum Step<C = Request> {
     },
     /// Later starts have a clock that begins at this many seconds, in place of zero.
     Clock(u32),
+    /// No probes follow the later steps. A read can hide a bug, as in a host that deletes an expired
+    /// lease when it is read.
+    StopProbes,
     /// The primary gets `Demote`, and the standby takes over.
     Demote,
     /// The standby gets `Promote` while the primary runs, which it may refuse.
@@ -123,6 +126,7 @@ impl<C: fmt::Debug + 'static> fmt::Debug for Step<C> {
                 write!(f, "PowerCut {{ after: {after}, seed: {seed} }}")
             }
             Self::Clock(secs) => write!(f, "Clock({secs})"),
+            Self::StopProbes => f.write_str("StopProbes"),
             Self::Demote => f.write_str("Demote"),
             Self::Promote => f.write_str("Promote"),
             Self::CallStandby(it) => write!(f, "CallStandby({})", choice(it)),

@@ -131,9 +131,15 @@ impl Content {
                 left.set_len(len);
             }
             let operations = operations(left, &cached);
-            for (operation, fate) in
-                operations.iter().zip(sample_fates(&operations, random.next_u64()))
+            let mut fates = sample_fates(&operations, random.next_u64());
+            // Writeback in order is common, and leaves an append that ends at a sector.
+            if let [Operation::SetLen(_), Operation::SetLen(_), ..] = operations[..]
+                && random.next_u64().is_multiple_of(2)
             {
+                fates.fill(Fate::Kept);
+                fates[1] = Fate::Dropped;
+            }
+            for (operation, fate) in operations.iter().zip(fates) {
                 if let (Operation::SetLen(len), Fate::Kept) = (operation, &fate) {
                     left.set_len(*len);
                 }

@@ -77,11 +77,23 @@ impl Judge {
             return Ok(());
         };
         let call = Call { request, answer, during: Interval { sent: *sent, answered: *ended } };
-        self.record(*number, call);
+        self.record_grant(*number, call);
         self.restores.check(call)?;
-        if self.history.handle_response(*number, call).is_none() {
-            return Ok(());
+        if self.history.handle_response(*number, call).is_some() {
+            self.check_response(call, exchange)?;
         }
+        // This follows the checks, so that a renew cannot excuse the revival of its own lease.
+        if answer.is_ok() {
+            self.record_renew(request, *ended);
+        }
+        Ok(())
+    }
+
+    fn check_response(
+        &mut self,
+        call: Call<'_>,
+        exchange: &Exchange<Leases>,
+    ) -> Result<(), Violation> {
         if let Some(expected) = misfit(call) {
             return Err(Violation::new(TRUE_VALUES, expected, call));
         }
@@ -134,14 +146,12 @@ impl Judge {
         }
     }
 
-    fn record(&mut self, number: u64, call: Call<'_>) {
-        let now = call.during.answered;
+    fn record_grant(&mut self, number: u64, call: Call<'_>) {
         match (call.answer, self.grants.get_mut(&number)) {
             (Ok(Response::Granted { id, .. }), Some(grant)) => {
                 grant.id = Some(*id);
                 grant.during = call.during;
             }
-            (Ok(Response::Renewed { .. }), _) => self.record_renew(call.request, now),
             (Err(_), Some(_)) => drop(self.grants.remove(&number)),
             _ => {}
         }

@@ -129,6 +129,9 @@ impl<M: Model> Run<'_, M> {
 
     /// Sends the model's probes, so that a failure shows at the step that has caused it.
     pub(super) fn probe(&mut self) -> Result<(), Stop> {
+        if !self.sends_probes {
+            return self.settle();
+        }
         let probes = self.model.probes().into_iter();
         let numbers = Vec::from_iter(probes.map(|probe| self.send(self.primary, probe, false)));
         self.settle()?;

@@ -152,6 +152,7 @@ struct Run<'h, M: Model> {
     answers: Answers<M>,
     /// The calls that have ended since the host last had no open call.
     exchanges: BTreeMap<u64, Exchange<M>>,
+    sends_probes: bool,
     /// What the last probes showed, in words.
     state: String,
     /// Whether a power cut has lost anything.
@@ -212,6 +213,7 @@ impl<'h, M: Model> Run<'h, M> {
             last_call: 0,
             answers: Arc::default(),
             exchanges: BTreeMap::new(),
+            sends_probes: true,
             state: M::describe_probes(&[]),
             has_lost: false,
             was_interrupted: false,
@@ -259,6 +261,10 @@ impl<'h, M: Model> Run<'h, M> {
                 self.origin = Duration::from_secs((*secs).into());
                 continue;
             }
+            if let Step::StopProbes = step {
+                self.sends_probes = false;
+                continue;
+            }
             if let (Step::Restore, Some(restore)) = (step, self.host.restore) {
                 self.restore(restore)?;
             } else {
@@ -275,6 +281,7 @@ impl<'h, M: Model> Run<'h, M> {
 
     fn close(&mut self, first_cut: bool) -> Result<(), Violation> {
         self.attempt(Self::settle)?;
+        self.sends_probes = true;
         self.attempt(Self::probe)?;
         self.stage = Stage::Expiry;
         if first_cut {
@@ -312,7 +319,8 @@ impl<'h, M: Model> Run<'h, M> {
             | Step::FailWrite { .. }
             | Step::FailSync { .. }
             | Step::FillDisk { .. }
-            | Step::Clock(_) => true,
+            | Step::Clock(_)
+            | Step::StopProbes => true,
         }
     }
 

@@ -87,6 +87,7 @@ pub fn step<C: Clone + Debug + 'static>(
         6 => operator,
         2 => choice.prop_map(Step::CallStandby),
         1 => configure(),
+        1 => Just(Step::StopProbes),
     ]
     .boxed()
 }
@@ -120,6 +121,7 @@ fn trouble<C: Clone + Debug + 'static>(
     let repeat = (2..200_u16, repeated).prop_map(|(times, choices)| Step::Repeat(times, choices));
     prop_oneof![
         12 => (failure(), call()).prop_map(<[_; 2]>::from).prop_map(Vec::from),
+        6 => (any::<u8>(), call()).prop_map(|(seed, call)| vec![Step::PowerCutAtSync { after: 0, seed }, call]),
         6 => (failure(), call(), failure()).prop_map(<[_; 3]>::from).prop_map(Vec::from),
         12 => (choice.clone(), millis()).prop_map(|(it, millis)| vec![Step::Queue(it), Step::Stall(millis)]),
         6 => (call(), millis(), millis()).prop_map(|(call, a, b)| vec![call, Step::Wait(a), Step::Wait(b)]),
@@ -163,8 +165,12 @@ fn scene() -> impl Strategy<Value = Vec<Step>> {
 
 /// Two leases that meet at an item or at the timer, until one of them ends.
 fn two_leases() -> impl Strategy<Value = Vec<Step>> {
-    (ttl(), ttl(), item(), [0..6_usize, 0..6], millis()).prop_map(
-        |(one, other, item, picks, wait)| {
+    (ttl(), ttl(), item(), [0..6_usize, 0..6], millis(), option::of(0..100_u32)).prop_map(
+        |(one, other, item, picks, wait, overdue)| {
+            // Just after a lease's deadline, a host may not yet have deleted the lease.
+            let deadline = u32::try_from(one.as_millis()).ok().filter(|millis| *millis <= 10_000);
+            let late =
+                deadline.zip(overdue).map(|(deadline, overdue)| Step::Stall(deadline + overdue));
             let [a, b] = [LeaseId::new(1).expect("it is not 0"), GENERATED];
             let items = || vec![item.clone()];
             let requests = [
@@ -181,7 +187,7 @@ fn two_leases() -> impl Strategy<Value = Vec<Step>> {
                 Step::Call(Request::Claim { id: a, items: items() }),
                 Step::Call(Request::Grant { id: Some(b), ttl: other }),
                 first,
-                Step::Wait(wait),
+                late.unwrap_or(Step::Wait(wait)),
                 second,
                 Step::Wait(9_000),
             ]

@@ -118,6 +118,13 @@ fn sectors_tear_by_the_seed() {
 }
 
 #[test]
+fn append_often_ends_at_a_sector() {
+    let left = (2..42).map(|seed| after_cut(seed, |path| fs::write(path, [7; 600]).unwrap()).0);
+    let count = left.filter(|left| left.as_deref() == Some(&[7; 512])).count();
+    assert!(count >= 15, "{count} of 40");
+}
+
+#[test]
 fn fuse_counts_operations() {
     for (operations, is_durable) in [(1, false), (2, true)] {
         let directory = Directory::new().unwrap();

@@ -9,6 +9,7 @@ mod directory;
 mod directory_fuzzer;
 mod ecosystem;
 mod hosts;
+mod lazy;
 mod own_model;
 mod reports;
 mod standby;
