@@ -9,7 +9,7 @@ const SECOND: Duration = Duration::from_secs(1);
 
 /// The state is the longest time that the program has gone without a renew.
 fn outage(length: &str) -> Simulation<Duration> {
-    let file = format!("schema = 12\nstep = [{{ kill = {{ member = 'all', for = '{length}' }} }}]");
+    let file = format!("schema = 13\nstep = [{{ kill = {{ member = 'all', for = '{length}' }} }}]");
     etcd_simulation(Duration::default)
         .client("web", async |client| {
             let mut etcd = etcd_client::Client::connect(endpoints(&client), None).await?;
