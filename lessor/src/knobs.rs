@@ -64,11 +64,11 @@ pub fn draw<'a>(
 macro_rules! define_knobs {
     ($($(#[$doc:meta])* $name:ident = $default:expr, least $least:expr;)*) => {
         $($(#[$doc])*
-        pub const $name: $crate::knobs::Knob =
-            $crate::knobs::Knob { name: stringify!($name), default: $default, least: $least };)*
+        pub const $name: $crate::internal::knobs::Knob =
+            $crate::internal::knobs::Knob { name: stringify!($name), default: $default, least: $least };)*
 
         /// The knobs of this crate.
-        pub const ALL: &[$crate::knobs::Knob] = &[$($name),*];
+        pub const ALL: &[$crate::internal::knobs::Knob] = &[$($name),*];
     };
 }
 

@@ -134,8 +134,7 @@ mod entropy;
 #[cfg(feature = "epoch")]
 pub mod epoch;
 mod error;
-#[doc(hidden)]
-pub mod knobs;
+mod knobs;
 mod lessor;
 #[cfg(feature = "tokio")]
 mod limits;
@@ -182,3 +181,28 @@ pub use self::types::transaction::{Change, Transaction};
 /// The version of redb whose types appear in this crate's API. Use it instead of a dependency of your own.
 #[cfg(feature = "redb")]
 pub use redb;
+
+/// What the project's other crates and tests need of this crate. The hidden methods and fields of public types serve the same
+/// users. None of it is a stable API.
+#[doc(hidden)]
+pub mod internal {
+    #[cfg(feature = "std")]
+    pub use crate::testing::power_cuts::PowerSupply;
+    pub use crate::types::first_index::{MAX_CLOCK_SKEW_MICROS, index_after_recovery};
+
+    pub mod knobs {
+        pub use crate::knobs::*;
+    }
+
+    #[cfg(feature = "tokio")]
+    pub mod proxy {
+        pub use crate::driver::proxy::*;
+    }
+
+    /// The hooks through which `lessor-sim` replaces tokio below a handle.
+    #[cfg(feature = "tokio")]
+    pub mod simulation {
+        pub use crate::driver::platform::{ExecutorPlatform, Milestone, Task};
+        pub use crate::driver::watchers::QUEUES;
+    }
+}

@@ -6,11 +6,7 @@ use std::env;
 use std::process::{Command, ExitCode};
 
 use lessor_sim::host::Testbed;
-
-use self::standby::{Alone, CORRECT, SECOND_TRANSACTION};
-
-#[path = "../../lessor/test/tests/it/standby.rs"]
-mod standby;
+use test_support::standby::{Alone, CORRECT, SECOND_TRANSACTION};
 
 fn main() -> ExitCode {
     let testbed = match env::var("HOST_UNDER_TEST").as_deref() {

@@ -5,6 +5,8 @@ pub mod certificates;
 pub mod directory;
 #[cfg(feature = "disk")]
 pub mod disk;
+#[cfg(feature = "etcd")]
+pub mod etcd;
 #[cfg(feature = "fuzz")]
 pub mod fuzz;
 #[cfg(target_os = "linux")]
@@ -16,5 +18,7 @@ pub mod printed;
 #[cfg(feature = "properties")]
 pub mod properties;
 pub mod seeds;
+#[cfg(feature = "standby")]
+pub mod standby;
 #[cfg(feature = "timing")]
 pub mod timing;

@@ -1,4 +1,4 @@
-//! The [thresholds](lessor::knobs) that a simulation lowers. Not a stable API.
+//! The [thresholds](lessor::internal::knobs) that a simulation lowers. Not a stable API.
 
 lessor::define_knobs! {
     /// Consecutive deletions share a row of about this size. A row for each would make a large revoke take seconds.

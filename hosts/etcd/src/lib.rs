@@ -31,10 +31,11 @@
 //! ```
 
 mod claims;
+#[expect(missing_docs, reason = "only `internal` exports it")]
+mod describe;
 mod error;
 mod key_space;
-#[doc(hidden)]
-pub mod knobs;
+mod knobs;
 mod limits;
 mod node;
 pub mod proto;
@@ -43,9 +44,26 @@ mod subscriptions;
 mod watches;
 
 pub use self::error::Error;
-#[doc(hidden)]
-pub use self::limits::NodeLimits;
-#[doc(hidden)]
-pub use self::node::is_upkeep;
+use self::limits::NodeLimits;
 pub use self::node::{Node, Settings, Usage};
 pub use self::store::{KeyStore, Replica, with_tables};
+
+/// What `lessor-server`, its simulation and our tests need of this crate. The hidden methods and fields of public types serve the same
+/// users. None of it is a stable API.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::limits::NodeLimits;
+    pub use crate::node::is_upkeep;
+
+    pub mod describe {
+        pub use crate::describe::*;
+    }
+
+    pub mod knobs {
+        pub use crate::knobs::*;
+    }
+
+    pub mod store {
+        pub use crate::proto::store::*;
+    }
+}

@@ -26,9 +26,8 @@ pub mod v3lockpb {
     include!("generated/v3lockpb.rs");
 }
 
-/// The records of the log and the store. Public for the simulation's model only.
-#[doc(hidden)]
-pub mod store {
+/// The records of the log and the store.
+pub(crate) mod store {
     include!("generated/store.rs");
 }
 

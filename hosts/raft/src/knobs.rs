@@ -1,4 +1,4 @@
-//! The [thresholds](lessor::knobs) that a simulation lowers. Not a stable API.
+//! The [thresholds](lessor::internal::knobs) that a simulation lowers. Not a stable API.
 
 lessor::define_knobs! {
     /// After so many inputs without an event, the driver gets a turn for its timers and callers.

@@ -38,8 +38,7 @@ mod format_tests;
 mod fuzz_tests;
 mod group;
 mod identity;
-#[doc(hidden)]
-pub mod knobs;
+mod knobs;
 mod limits;
 mod lineage;
 mod log;
@@ -80,14 +79,17 @@ pub use self::transport::tls::Tls;
 /// The version of redb whose types appear in this crate's API.
 pub use redb;
 
-/// What `lessor-sim` and our programs need to run a member on a real or a simulated machine. Not a stable API.
+/// What `lessor-sim` and our programs need of this crate. The hidden methods and fields of public types serve the same
+/// users. None of it is a stable API.
 #[doc(hidden)]
-pub mod machine {
+pub mod internal {
     pub use crate::advice::{Advice, Diagnosis, Reader};
     pub use crate::open::open_on;
     pub use crate::peer::{SavedLog, Stats};
     pub use crate::recovery::{Recovery, detach};
     pub use crate::remote::client::start_client;
+    pub use crate::remote::listener::ClientPort;
+    pub use crate::remote::server::{ClientServer, Engine, Outcome};
     pub use crate::startup::{Server, Startup};
     pub use crate::storage::backend::StreamingBackend;
     pub use crate::storage::backup::{BackupSource, strip_log};
@@ -97,23 +99,15 @@ pub mod machine {
     pub use crate::storage::snapshot::Spools;
     pub use crate::transport::activity::Activity;
     pub use crate::transport::describe::{StreamDescriber, describe_message};
+    #[cfg(feature = "tls")]
+    pub use crate::transport::pem::{PemFile, explain_handshake, provider};
     pub use crate::transport::platform::{
         ByteStream, Callback, Listener, Platform, Stream, TokioPlatform,
     };
-}
 
-/// For serving remote clients from another engine than a member's own handle. Not a stable API.
-#[doc(hidden)]
-pub mod serving {
-    pub use crate::remote::listener::ClientPort;
-    pub use crate::remote::server::{ClientServer, Engine, Outcome};
-}
-
-/// What `lessor-server` shares with this crate. Not a stable API.
-#[cfg(feature = "tls")]
-#[doc(hidden)]
-pub mod pem {
-    pub use crate::transport::pem::{PemFile, explain_handshake, provider};
+    pub mod knobs {
+        pub use crate::knobs::*;
+    }
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -5,8 +5,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::{fmt, io};
 
-use lessor::backend::{Backend, RedbBackend, Stored, index_after_recovery};
+use lessor::backend::{Backend, RedbBackend, Stored};
 use lessor::driver::{LogError, LogEvent};
+use lessor::internal::index_after_recovery;
 use lessor::{
     Command, Instant, LogIndex, Member, MemberId, MemberInput, Output, StateAt, Transaction,
 };

@@ -19,4 +19,3 @@ pub use self::recovery::{announce_recovery, announce_recovery_at, await_recovery
 pub use self::redb::{Files, HostTables, IsAt, OpenFile, RedbBackend};
 pub use self::retry::DeletionRetry;
 pub use self::store::{Backend, Stored, Undeleted};
-pub use crate::types::first_index::{MAX_CLOCK_SKEW_MICROS, index_after_recovery};

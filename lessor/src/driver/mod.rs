@@ -31,21 +31,18 @@ mod off_thread;
 #[cfg(feature = "redb")]
 mod open;
 mod pinned;
-mod platform;
-#[doc(hidden)]
-pub mod proxy;
+pub(crate) mod platform;
+pub(crate) mod proxy;
 #[cfg(feature = "recording")]
 mod recording_files;
 mod rejection;
 mod runtime;
-#[doc(hidden)]
-pub mod simulation;
 mod snapshot;
 mod startup;
 mod subscribers;
 mod suspend;
 mod watch;
-mod watchers;
+pub(crate) mod watchers;
 
 pub use self::bridge::{Bridge, BridgeLog, LogCall};
 pub use self::error::{CallError, DriverError};

@@ -13,7 +13,7 @@ pub(crate) mod log;
 #[cfg(feature = "tokio")]
 mod log_suite;
 #[cfg(feature = "std")]
-mod power_cuts;
+pub(crate) mod power_cuts;
 #[cfg(feature = "std")]
 pub(crate) mod store_model;
 
@@ -23,9 +23,6 @@ pub use self::backend_suite::{BackendSuite, BackendViolation, HostValues};
 pub use self::log::{LogChecker, LogViolation};
 #[cfg(feature = "tokio")]
 pub use self::log_suite::{LogGroup, group_suite, log_suite};
-#[cfg(feature = "std")]
-#[doc(hidden)]
-pub use self::power_cuts::PowerSupply;
 
 /// A primary lessor whose clock is frozen until the test [advances](Self::advance) it. Unlike etcd's `FakeLessor`,
 /// which returns fixed values, it follows the real lease rules.

@@ -1,10 +1,8 @@
 //! The index at which an engine goes on, so that its fencing tokens keep rising.
-#![cfg_attr(not(feature = "std"), allow(unreachable_pub, reason = "`backend` exports these"))]
 
 use crate::LogIndex;
 
 /// How many microseconds the clocks of two hosts may differ by, without a recovery being refused.
-#[doc(hidden)]
 pub const MAX_CLOCK_SKEW_MICROS: u64 = 60_000_000;
 
 /// The index at which an engine without a log of its own starts. The clock covers the tokens that
@@ -18,7 +16,6 @@ pub(crate) fn index_at_start(stored: LogIndex, unix_micros: u64) -> LogIndex {
 ///
 /// `min_index` is usually the clock. If the store has reached it, another host's clock was faster,
 /// and the old engine may have got as far as that clock.
-#[doc(hidden)]
 #[must_use]
 pub fn index_after_recovery(stored: LogIndex, min_index: LogIndex) -> Option<LogIndex> {
     if min_index == LogIndex(0) {

@@ -3,7 +3,8 @@
 use std::path::Path;
 
 use lessor::backend::{Backend, BackendError};
-use lessor::testing::{BackendSuite, BackendViolation, PowerSupply};
+use lessor::internal::PowerSupply;
+use lessor::testing::{BackendSuite, BackendViolation};
 
 use crate::Directory;
 use crate::directory::Fault;

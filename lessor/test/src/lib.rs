@@ -75,8 +75,8 @@ mod delays;
 mod directory;
 mod failure;
 mod guarantees;
-#[doc(hidden)]
-pub mod history;
+#[expect(missing_docs, reason = "only `internal` exports it")]
+mod history;
 mod host;
 mod leases;
 mod model;
@@ -84,20 +84,14 @@ mod run;
 mod step;
 #[cfg(feature = "proptest")]
 mod strategy;
-#[doc(hidden)]
-pub mod survival;
+#[expect(missing_docs, reason = "only `internal` exports it")]
+mod survival;
 mod transcript;
 
 pub use self::backend::check_backend;
-#[doc(hidden)]
-pub use self::call::Replies;
 pub use self::call::{Call, Reply};
 pub use self::directory::{Directory, Loss};
-#[doc(hidden)]
-pub use self::directory::{DiskOperation, Injected};
 pub use self::failure::Failure;
-#[doc(hidden)]
-pub use self::guarantees::MOST_MEMBERS;
 pub use self::guarantees::{Guarantees, RequestKind};
 pub use self::host::{Host, HostError, Restore};
 pub use self::leases::{GENERATED, Leases};
@@ -107,6 +101,23 @@ pub use self::step::Step;
 #[cfg(feature = "proptest")]
 pub use self::strategy::{Draw, command, item, lease_id, request, step, steps, steps_of, ttl};
 pub use self::transcript::Transcript;
+
+/// What `lessor-sim` and our tests need of this crate. The hidden methods and fields of public types serve the same
+/// users. None of it is a stable API.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::call::Replies;
+    pub use crate::directory::{DiskOperation, Injected};
+    pub use crate::guarantees::MOST_MEMBERS;
+
+    pub mod history {
+        pub use crate::history::*;
+    }
+
+    pub mod survival {
+        pub use crate::survival::*;
+    }
+}
 
 /// Locks a mutex. Poison is ignored, because a host may panic while it writes.
 fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {

@@ -32,8 +32,8 @@ pub trait Model: Default + 'static {
     /// The promise that the answer breaks, which fails the test.
     fn check(&mut self, call: &Exchange<Self>) -> Result<(), HostError>;
 
-    /// Requests that change nothing. They follow each step and each restart, so that a failure shows
-    /// at its cause. A host with a standby needs at least one.
+    /// Requests that change nothing. They follow each step and each restart until [`Step::StopProbes`],
+    /// so that a failure shows at its cause. A host with a standby needs at least one.
     fn probes(&self) -> Vec<Self::Request> {
         Vec::new()
     }

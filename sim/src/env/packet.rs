@@ -3,7 +3,7 @@
 use std::fmt;
 
 use lessor::MemberId;
-use lessor_raft::machine::Activity;
+use lessor_raft::internal::Activity;
 
 use super::raft::Envelope;
 

@@ -4,12 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use lessor::driver::simulation::QUEUES;
+use lessor::internal::simulation::QUEUES;
 use lessor::{
     Change, Command, Item, LeaseId, LeaseOrder, MemberId, MemberInput, Output, Request, Role, Term,
     Ttl,
 };
-use lessor_raft::machine::Activity;
+use lessor_raft::internal::Activity;
 
 use super::injector::{Context, Effect, Injector};
 use crate::judge::{Event, Kind};

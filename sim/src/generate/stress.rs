@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use lessor::knobs::{self, Knob};
+use lessor::internal::knobs::{self, Knob};
 use lessor::{Item, MemberId, Request};
-use lessor_raft::knobs::MAX_WAITING_BYTES;
+use lessor_raft::internal::knobs::MAX_WAITING_BYTES;
 
 use super::draw::Draw;
 use super::step;
@@ -18,7 +18,7 @@ pub(crate) fn add_stress(scenario: &mut Script, host_knobs: &[Knob]) {
     let draw = &mut Draw::stream(scenario.seed, "stress");
     let is_raft = scenario.offers(&[Need::Raft]);
     if draw.chance(70) {
-        let of_raft = lessor_raft::knobs::ALL.iter().filter(|_| is_raft);
+        let of_raft = lessor_raft::internal::knobs::ALL.iter().filter(|_| is_raft);
         let all = knobs::ALL.iter().chain(of_raft).chain(host_knobs);
         for (name, value) in knobs::draw(all, || draw.bits()) {
             scenario.deployment.knobs.entry(name).or_insert(value);

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use lessor::knobs::{EXPIRED_BATCHES, WATCH_CAPACITY};
+use lessor::internal::knobs::{EXPIRED_BATCHES, WATCH_CAPACITY};
 use lessor::{Item, LeaseId, LeaseOrder, MemberId, Request, Ttl};
 use strum::VariantArray as _;
 
@@ -422,7 +422,7 @@ impl Focus<'_> {
         self.scenario.herds.last_mut().expect("it was just added")
     }
 
-    fn lower(&mut self, knob: &lessor::knobs::Knob, most: u32) {
+    fn lower(&mut self, knob: &lessor::internal::knobs::Knob, most: u32) {
         let value = 1 + self.draw.below(most) as usize;
         self.scenario.deployment.knobs.insert(knob.name.to_owned(), value);
     }

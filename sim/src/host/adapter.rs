@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use lessor::driver::{CallError, Runtime as _};
 use lessor::{Error, Instant, Request, RequestError};
-use lessor_test::{Call, Replies};
+use lessor_test::Call;
+use lessor_test::internal::Replies;
 use send_wrapper::SendWrapper;
 use tokio::sync::{mpsc, oneshot};
 

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 
 use lessor::backend::{Backend, BackendError, RedbBackend, Stored, Undeleted};
 use lessor::{Change, Item, LeaseId, LogIndex, MemberId, RangeDelete, Transaction, Write};
-use lessor_raft::machine::StreamingBackend;
+use lessor_raft::internal::StreamingBackend;
 use redb::{
     Database, Durability, ReadableDatabase, ReadableTable, ReadableTableMetadata, StorageBackend,
     Table, TableDefinition,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::{join, join_all};
 use lessor::MemberId;
-use lessor_raft::machine::{Platform as _, Stream};
+use lessor_raft::internal::{Platform as _, Stream};
 use lessor_raft::{AdminError, GroupError, MemberState, Refusal, RefusalKind};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 

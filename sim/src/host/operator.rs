@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use lessor::{LeaseId, LogIndex, MemberId, Request};
-use lessor_raft::machine::{detach, strip_log};
+use lessor_raft::internal::{detach, strip_log};
 use lessor_raft::{Admin, AdminError, GroupError, Security};
 
 use super::platform::SimPlatform;

@@ -9,7 +9,7 @@ use std::{fmt, io};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt as _};
 use lessor::{MemberId, Request};
-use lessor_raft::machine::{Callback, FileSystem, Listener, Platform, Stream};
+use lessor_raft::internal::{Callback, FileSystem, Listener, Platform, Stream};
 use madsim::runtime::NodeHandle;
 use tokio::sync::mpsc;
 

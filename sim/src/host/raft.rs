@@ -5,7 +5,7 @@ use std::sync::Arc;
 use lessor::MemberId;
 use lessor::backend::RedbBackend;
 use lessor::driver::{Forward, Handle};
-use lessor_raft::machine::{Server, Spools, Startup};
+use lessor_raft::internal::{Server, Spools, Startup};
 use lessor_raft::{Config, Group, OpenError, RaftError, RaftLog, Remedy, Transport};
 use tokio::sync::Semaphore;
 

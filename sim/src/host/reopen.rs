@@ -2,7 +2,7 @@
 
 use lessor::backend::{Backend as _, BackendError, RedbBackend, Stored};
 use lessor::{LogIndex, MemberId};
-use lessor_raft::machine::{SavedLog, detach};
+use lessor_raft::internal::{SavedLog, detach};
 
 use super::{HostError, Shared, data};
 use crate::env::disk::{FaultyDisk, Mount, finish};

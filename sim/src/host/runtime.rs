@@ -5,7 +5,8 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use lessor::driver::{Runtime, simulation};
+use lessor::driver::Runtime;
+use lessor::internal::simulation;
 use lessor::{Instant, MemberId};
 
 use super::task::spawn;

@@ -8,7 +8,7 @@ use lessor::{
     Confirmation, Entry, ExpiredBatch, Instant, LeaseId, LogIndex, Member, MemberId, MemberInput,
     Output, Proposal, Request, RequestError, Response, StateAt, Term,
 };
-use lessor_raft::machine::Stats;
+use lessor_raft::internal::Stats;
 use lessor_raft::{GroupError, Remedy, Roster, Status};
 
 use super::cluster::{AdminCall, Health};

@@ -1,7 +1,7 @@
 //! Feeds a run's events to the clients' history, which `lessor-test` keeps.
 
-use lessor_test::history::Interval;
-pub(crate) use lessor_test::history::{Call, History};
+use lessor_test::internal::history::Interval;
+pub(crate) use lessor_test::internal::history::{Call, History};
 
 use super::invariant::guaranteed_part;
 use super::{Event, GuardNews, Kind};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use lessor::driver::simulation::QUEUES;
+use lessor::internal::simulation::QUEUES;
 use lessor::{Item, LogIndex};
 
 /// The wait queue of a lock or an election.

@@ -8,11 +8,9 @@ pub(crate) mod evidence;
 pub(crate) mod fulfilment;
 pub(crate) mod idle_faults;
 #[cfg(feature = "cli")]
-#[doc(hidden)]
-pub mod lanes;
+pub(crate) mod lanes;
 pub(crate) mod own_use;
-#[doc(hidden)]
-pub mod picture;
+pub(crate) mod picture;
 pub(crate) mod reach;
 pub(crate) mod recorder;
 pub mod report;

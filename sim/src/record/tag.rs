@@ -5,7 +5,7 @@ use std::sync::Arc;
 use lessor::{
     Change, Command, Entry, Error, MemberInput, Output, Request, RequestError, Response, Write,
 };
-use lessor_raft::machine::Activity;
+use lessor_raft::internal::Activity;
 
 use crate::env::disk::Noted;
 use crate::env::packet::{Content, Packet};

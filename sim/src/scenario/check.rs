@@ -502,7 +502,7 @@ pub const DELAYS: Delays = Delays {
     apply: Duration::from_millis(1),
     confirm: Duration::from_millis(1),
 };
-pub(crate) use lessor_test::MOST_MEMBERS;
+pub(crate) use lessor_test::internal::MOST_MEMBERS;
 /// The maximum duration. A fault of this length lasts for good.
 pub(crate) const LONGEST: Duration = Duration::from_secs(30 * 86_400);
 const MAX_LEASES: u32 = 1_000_000;

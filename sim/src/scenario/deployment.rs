@@ -1,6 +1,6 @@
 //! How the members are built and operated: the `[deployment]` table.
 
-use lessor::knobs;
+use lessor::internal::knobs;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
 use serde::{Deserialize, Serialize};

@@ -299,7 +299,7 @@ impl<S: Debug + Send + 'static> Simulation<S> {
     /// Tests the members too: seeds lower these knobs and the built-in ones, keep short logs, and restart all members.
     /// With servers they also add and remove members. Not a stable API.
     #[doc(hidden)]
-    pub fn knobs(mut self, knobs: &[lessor::knobs::Knob]) -> Self {
+    pub fn knobs(mut self, knobs: &[lessor::internal::knobs::Knob]) -> Self {
         self.application.knobs.extend(knobs);
         self.mode = Mode::Members;
         self
@@ -309,7 +309,7 @@ impl<S: Debug + Send + 'static> Simulation<S> {
     /// episodes that `plan` draws instead of faults, so shrinking removes episodes. The client ends the run. Not a
     /// stable API.
     #[doc(hidden)]
-    pub fn episodes(mut self, knobs: &[lessor::knobs::Knob], plan: Plan) -> Self {
+    pub fn episodes(mut self, knobs: &[lessor::internal::knobs::Knob], plan: Plan) -> Self {
         self.application.knobs.extend(knobs);
         self.application.options.has_hosts = true;
         Self {
@@ -325,7 +325,7 @@ impl<S: Debug + Send + 'static> Simulation<S> {
     pub fn property(
         mut self,
         name: &str,
-        violation: impl Fn(&S) -> Option<crate::server::Note> + Send + Sync + 'static,
+        violation: impl Fn(&S) -> Option<crate::host::app::server::Note> + Send + Sync + 'static,
     ) -> Self {
         let violation = Arc::new(violation);
         let explain = Some(violation.clone() as _);

@@ -34,7 +34,7 @@ pub(super) struct Runner {
     pub(super) deployed: Deployed,
     pub(super) mode: Mode,
     /// The knobs that seeds may lower, besides the built-in ones.
-    pub(super) knobs: Vec<lessor::knobs::Knob>,
+    pub(super) knobs: Vec<lessor::internal::knobs::Knob>,
     /// Extra time that is added to each run's duration after its faults are drawn.
     pub(super) overtime: Duration,
     /// Whether the duration adapts to the clients' TTLs, because the test has set none.

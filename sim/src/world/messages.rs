@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use lessor::MemberId;
-use lessor_raft::machine::{Activity, describe_message};
+use lessor_raft::internal::{Activity, describe_message};
 
 use super::parts::agenda::Due;
 use super::parts::pipe::Segment;

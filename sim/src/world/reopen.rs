@@ -6,7 +6,7 @@ use std::error::Error;
 
 use lessor::backend::Stored;
 use lessor::{Entry, MemberId};
-use lessor_raft::machine::SavedLog;
+use lessor_raft::internal::SavedLog;
 
 use super::World;
 use crate::env::disk::FaultyDisk;

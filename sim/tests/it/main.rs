@@ -30,9 +30,6 @@ mod roles;
 mod scenarios;
 mod shrink;
 #[cfg(target_os = "linux")]
-#[path = "../../../lessor/test/tests/it/standby.rs"]
-mod standby;
-#[cfg(target_os = "linux")]
 mod test_host;
 mod timeline;
 mod timeline_truth;

@@ -9,9 +9,9 @@ use lessor_sim::record::report::Verdict;
 use lessor_sim::scenario::Script;
 use lessor_sim::{Campaign, Failure};
 use lessor_test::{Call, Host};
+use test_support::standby::{self, Alone, CORRECT, Standby};
 
 use crate::busy::{Busy, Punctuality};
-use crate::standby::{self, Alone, CORRECT, Standby};
 
 fn testbed<H: Host + 'static>() -> Testbed {
     Testbed::new().test_host::<H>("mine")

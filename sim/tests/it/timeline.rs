@@ -10,7 +10,7 @@ use std::process::{Command, Stdio};
 use lessor::backend::{BackendError, MemoryBackend};
 use lessor_sim::host::Detail;
 use lessor_sim::host::{Options, Testbed};
-use lessor_sim::record::picture::picture;
+use lessor_sim::internal::picture;
 use lessor_sim::record::report::Verdict;
 use lessor_sim::scenario::Script;
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use lessor::{Command, Entry, Instant, Item, LeaseOrder, Member, MemberId, Proposal};
 use lessor_sim::host::{Options, Testbed};
+use lessor_sim::internal::picture;
 use lessor_sim::judge::{Asker, Check, Checker, Event, GuardNews, Kind, PropertyDef};
-use lessor_sim::record::picture::picture;
 use lessor_sim::record::trace::{Focus, Line};
 use lessor_sim::scenario::{Fault, Script};
 use serde_json::{Value, json};

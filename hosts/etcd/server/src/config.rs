@@ -7,7 +7,7 @@ use std::time::Duration;
 use lessor::MemberId;
 use lessor_etcd::Settings;
 use lessor_etcd::proto::etcdserverpb::Member;
-use lessor_raft::machine::{Platform, TokioPlatform};
+use lessor_raft::internal::{Platform, TokioPlatform};
 use lessor_raft::{Admin, ClientListener};
 
 use crate::compactor::Retention;

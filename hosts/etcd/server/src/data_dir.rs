@@ -4,7 +4,7 @@ use std::io::{self, Read as _};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use lessor_raft::machine::{Advice, Diagnosis, FileSystem};
+use lessor_raft::internal::{Advice, Diagnosis, FileSystem};
 
 use crate::Failure;
 

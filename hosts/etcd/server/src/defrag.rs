@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use lessor_etcd::{Error, KeyStore, Replica, with_tables};
 use lessor_raft::Remedy;
-use lessor_raft::machine::FileSystem;
+use lessor_raft::internal::FileSystem;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 

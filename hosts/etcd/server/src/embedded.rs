@@ -9,7 +9,7 @@ use lessor::MemberId;
 use lessor::driver::Handle;
 use lessor_etcd::{Node, Replica, Settings};
 use lessor_raft::Group;
-use lessor_raft::machine::{self, BackupSource};
+use lessor_raft::internal::{self, BackupSource};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Semaphore;
 
@@ -137,7 +137,7 @@ pub fn no_connections() -> impl Stream<Item = (tokio::io::Empty, Option<Intercep
 }
 
 /// Each connection, and whether its listener serves RPCs.
-type Listeners = Vec<BoxStream<'static, (std::io::Result<machine::Stream>, bool)>>;
+type Listeners = Vec<BoxStream<'static, (std::io::Result<internal::Stream>, bool)>>;
 
 async fn listen(config: &Config) -> Result<Listeners, String> {
     let mut listeners = Vec::new();

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use lessor::driver::{DriverError, Handle};
 use lessor_etcd::{KeyStore, Node, Replica};
-use lessor_raft::machine::{BackupSource, open_on};
+use lessor_raft::internal::{BackupSource, open_on};
 use lessor_raft::{Group, OpenError, RaftError};
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use lessor_raft::machine::{Advice, Diagnosis, Reader};
+use lessor_raft::internal::{Advice, Diagnosis, Reader};
 
 /// Why the server exits.
 #[derive(Clone, Debug)]

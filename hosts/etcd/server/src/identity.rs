@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use lessor::driver::DriverError;
 use lessor::{LogIndex, MemberId};
-use lessor_raft::machine::{Advice, Diagnosis, Recovery};
+use lessor_raft::internal::{Advice, Diagnosis, Recovery};
 use lessor_raft::{OpenError, RaftError, Refusal, RefusalKind, Roster, is_replacement_id};
 use tracing::{info, warn};
 

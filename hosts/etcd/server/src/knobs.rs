@@ -1,4 +1,4 @@
-//! The [thresholds](lessor::knobs) that a simulation lowers. Not a stable API.
+//! The [thresholds](lessor::internal::knobs) that a simulation lowers. Not a stable API.
 
 lessor::define_knobs! {
     /// The maximum number of renews in flight on one stream. They share a ReadIndex round.

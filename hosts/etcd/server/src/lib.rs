@@ -7,9 +7,6 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use self::failure::Failure;
-#[cfg(feature = "cli")]
-#[doc(hidden)]
-pub use self::program::main;
 
 mod admission;
 mod compactor;
@@ -17,13 +14,11 @@ mod config;
 mod connection;
 mod data_dir;
 mod defrag;
-#[doc(hidden)]
-pub mod embedded;
+mod embedded;
 mod engine;
 mod failure;
 mod identity;
-#[doc(hidden)]
-pub mod knobs;
+mod knobs;
 mod lifecycle;
 mod limits;
 mod machine;
@@ -39,6 +34,21 @@ mod series;
 mod service;
 mod status;
 mod url;
+
+/// What the program and `lessor-etcd-sim` call.
+#[doc(hidden)]
+pub mod internal {
+    #[cfg(feature = "cli")]
+    pub use crate::program::main;
+
+    pub mod embedded {
+        pub use crate::embedded::*;
+    }
+
+    pub mod knobs {
+        pub use crate::knobs::*;
+    }
+}
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use lessor::LogIndex;
 use lessor_etcd::{KeyStore, Replica, with_tables};
 use lessor_raft::MemberState;
-use lessor_raft::machine::{Recovery, reject_orphaned_journal};
+use lessor_raft::internal::{Recovery, reject_orphaned_journal};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::sleep;
 use tracing::{info, warn};

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use lessor::Request;
 use lessor::driver::{Handle, Rejection};
-use lessor_raft::serving::{ClientPort, Engine, Outcome};
+use lessor_raft::internal::{ClientPort, Engine, Outcome};
 use tokio::sync::Semaphore;
 use tracing::info;
 

@@ -2,7 +2,7 @@
 
 use lessor::backend::BackendError;
 use lessor::driver::{DriverError, LogError};
-use lessor_raft::machine::{Advice, Diagnosis};
+use lessor_raft::internal::{Advice, Diagnosis};
 use lessor_raft::{OpenError, RaftError, Remedy};
 
 use crate::Failure;

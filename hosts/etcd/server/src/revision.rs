@@ -1,7 +1,7 @@
 //! The revision with which a recovered cluster starts. The old cluster may have got further than any store shows, so
 //! the revision is derived from the clock.
 
-use lessor::backend::MAX_CLOCK_SKEW_MICROS;
+use lessor::internal::MAX_CLOCK_SKEW_MICROS;
 
 /// Revisions stay below this limit, because Lua's cjson prints larger numbers with rounded digits.
 const LIMIT: u64 = 100_000_000_000_000;

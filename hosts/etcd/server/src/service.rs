@@ -11,7 +11,7 @@ use http::{Request, Response};
 use lessor_etcd::Error;
 use lessor_etcd::proto::etcdserverpb::SnapshotResponse;
 use lessor_raft::Status;
-use lessor_raft::machine::BackupSource;
+use lessor_raft::internal::BackupSource;
 use tokio::sync::{Notify, RwLock, Semaphore, mpsc, oneshot};
 use tonic::body::Body;
 

@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use bytes::{Bytes, BytesMut};
 use futures_util::{FutureExt as _, Stream, TryFutureExt as _, stream};
 use http::{Request, Response};
-use lessor_server::embedded::Handler;
+use lessor_server::internal::embedded::Handler;
 use prost::Message;
 use tonic::body::Body;
 use tonic::metadata::MetadataMap;

@@ -27,15 +27,25 @@ pub use self::connect::connect;
 mod channel;
 #[cfg(feature = "etcd-client")]
 mod connect;
-#[doc(hidden)]
-pub mod describe;
+mod describe;
 mod etcd;
 mod frame;
 mod grpc;
 mod member;
 mod monitor;
+mod rpc;
+
+/// What this crate's own tests need. None of it is a stable API.
 #[doc(hidden)]
-pub mod rpc;
+pub mod internal {
+    pub mod describe {
+        pub use crate::describe::*;
+    }
+
+    pub mod rpc {
+        pub use crate::rpc::*;
+    }
+}
 
 #[cfg(not(tokio_unstable))]
 compile_error!(

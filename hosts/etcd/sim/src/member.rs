@@ -13,8 +13,8 @@ use lessor_etcd::proto::etcdserverpb::{
     AuthenticateRequest, AuthenticateResponse, CompactionRequest,
 };
 use lessor_etcd::{KeyStore, Node, Replica, Settings};
-use lessor_server::embedded::{self, Handler, Interceptor, Member, Options};
-use lessor_sim::server::{Caller, Machine, MachineProgram, Observation, ServerSeat};
+use lessor_server::internal::embedded::{self, Handler, Interceptor, Member, Options};
+use lessor_sim::internal::server::{Caller, Machine, MachineProgram, Observation, ServerSeat};
 use tonic::body::Body;
 
 use crate::etcd::{Connection, Etcd};

@@ -2,7 +2,7 @@
 
 use lessor::{LeaseId, MemberId};
 use lessor_etcd::proto::etcdserverpb::{LeaseGrantResponse, LeaseKeepAliveResponse};
-use lessor_sim::server::{KeyRange, Note, NoteKind};
+use lessor_sim::internal::server::{KeyRange, Note, NoteKind};
 use tonic::Status;
 
 use crate::describe::{self, Subject, decode};

@@ -184,7 +184,7 @@ fn a_lost_or_altered_row_is_refused() {
 /// The work of a commit is bounded by its own changes, and a restart between two removals changes nothing.
 #[test]
 fn a_large_revoke_writes_few_rows_and_its_compaction_is_spread_over_commits() {
-    lessor::knobs::set([(knobs::REMOVED_ROWS.name.to_owned(), 7)].into());
+    lessor::internal::knobs::set([(knobs::REMOVED_ROWS.name.to_owned(), 7)].into());
     let mut space = KeySpace::load(&[], [7].into()).unwrap();
     let mut table = Table::default();
     let puts = txn((0..100).rev().map(|key| put(&key.to_string(), 1, 7)));

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use lessor::RequestError;
-use lessor::driver::proxy::{Proxy, ProxyCall};
+use lessor::internal::proxy::{Proxy, ProxyCall};
 use lessor_etcd::proto::etcdserverpb::{CompactionRequest, PutRequest, RangeRequest};
 use lessor_etcd::proto::v3lockpb::{LockRequest, UnlockRequest};
 use lessor_etcd::{Error, Node, Settings};

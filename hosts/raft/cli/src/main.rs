@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 use clap::Parser;
 use lessor::LogIndex;
 use lessor_raft::AdminError;
-use lessor_raft::machine::Recovery;
+use lessor_raft::internal::Recovery;
 
 use self::args::{Cli, Command, MemberCommand};
 use self::group::Group;

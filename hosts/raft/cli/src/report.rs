@@ -1,7 +1,7 @@
 //! The status of a group, as a table or as JSON.
 
 use lessor::{LogIndex, MemberId};
-use lessor_raft::machine::SavedLog;
+use lessor_raft::internal::SavedLog;
 use lessor_raft::{MemberState, Status};
 use serde_json::{Value, json};
 

@@ -1,7 +1,7 @@
 //! The caller of a request or a watch, as the router sees it.
 
-use lessor::driver::proxy::{CauseSender, Responder, Watcher};
 use lessor::driver::{Rejection, RejectionKind};
+use lessor::internal::proxy::{CauseSender, Responder, Watcher};
 use lessor::{LogIndex, Request, RequestError, Response};
 
 pub(super) enum Caller {

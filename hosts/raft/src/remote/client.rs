@@ -6,8 +6,9 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lessor::driver::proxy::{Proxy, ProxyCall};
-use lessor::driver::{Executor, Handle, simulation};
+use lessor::driver::{Executor, Handle};
+use lessor::internal::proxy::{Proxy, ProxyCall};
+use lessor::internal::simulation;
 use tokio::sync::{mpsc, oneshot};
 use tracing::{debug, info};
 

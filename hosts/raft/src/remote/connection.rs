@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use futures_util::future::{AbortHandle, abortable};
 use futures_util::stream::{self, FuturesUnordered, StreamExt as _};
-use lessor::driver::proxy::{QUEUES, Scope, Subscription};
 use lessor::driver::{Rejection, RejectionKind};
+use lessor::internal::proxy::{QUEUES, Scope, Subscription};
 use lessor::{LogIndex, Request, RequestError};
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 

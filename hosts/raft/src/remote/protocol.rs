@@ -1,8 +1,8 @@
 //! Client protocol 2: postcard in the transport's frames. A client sends a [`hello`] and then [`Call`]s with IDs; a member
 //! sends a [`welcome`] and then [`Reply`]s, in any order. A change needs a new version and a fixture.
 
-use lessor::driver::proxy::{QUEUES, Scope};
 use lessor::driver::{Rejection, RejectionKind, WatchEvent};
+use lessor::internal::proxy::{QUEUES, Scope};
 use lessor::{Item, LeaseId, LogIndex, MemberId, Request, RequestError, Response, Term};
 use serde::{Deserialize, Serialize};
 

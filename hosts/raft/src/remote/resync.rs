@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use lessor::driver::proxy::Responder;
+use lessor::internal::proxy::Responder;
 use lessor::{Instant, LogIndex, Request, Response, Ttl};
 use tokio::sync::oneshot::{self, error::TryRecvError};
 

@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use lessor::driver::proxy::{ProxyCall, Watcher};
 use lessor::driver::{Rejection, RejectionKind};
+use lessor::internal::proxy::{ProxyCall, Watcher};
 use lessor::{Instant, LogIndex, MemberId, Request, RequestError, Response};
 use tokio::sync::oneshot;
 use tracing::warn;

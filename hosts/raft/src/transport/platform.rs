@@ -8,8 +8,8 @@ use std::time::{Duration, SystemTime};
 
 use futures_util::future::{AbortHandle, BoxFuture, abortable};
 use futures_util::stream::{self, BoxStream, StreamExt as _};
-use lessor::driver::simulation::ExecutorPlatform;
 use lessor::driver::{Runtime, TokioRuntime};
+use lessor::internal::simulation::ExecutorPlatform;
 use lessor::{Instant, Request};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};

@@ -3,9 +3,9 @@
 use std::sync::{Arc, Mutex};
 
 use super::{Run, Stop, TICK};
-use crate::directory::Fault;
+use crate::directory::{DiskOperation, Fault, Injected};
 use crate::failure::Violation;
-use crate::{Directory, DiskOperation, Injected, Model, Step, lock};
+use crate::{Directory, Model, Step, lock};
 
 /// A failure that waits for the next step.
 #[derive(Clone, Copy, PartialEq, Eq)]

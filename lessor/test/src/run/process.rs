@@ -7,8 +7,9 @@ use lessor::Instant;
 use super::faults::Armed;
 use super::panics::caught_quietly;
 use super::{INVARIANT, Run, SPURIOUS_EXIT, Stop, TICK, TIMER};
+use crate::call::Replies;
 use crate::failure::Violation;
-use crate::{Call, Host, HostError, Model, Replies};
+use crate::{Call, Host, HostError, Model};
 
 /// How many turns with a request may pass over a timer that is due.
 const BUSY_TURNS: u32 = 16;

@@ -6,9 +6,9 @@ use std::path::Path;
 use lessor::backend::{Backend, BackendError, MemoryBackend, RedbBackend, Stored};
 use lessor::{Change, Digest, LogIndex, Transaction, Write};
 use lessor_test::{HostError, check_backend};
+use test_support::standby::{CORRECT, Store, decode, encode};
 
 use crate::current::Current;
-use crate::standby::{CORRECT, Store, decode, encode};
 
 #[test]
 fn redb_survives() {

@@ -5,8 +5,7 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
 use lessor_test::HostError;
-
-use crate::standby::Store;
+use test_support::standby::Store;
 
 /// Unless `IS_SAFE`, `CURRENT` may be durable before the name that it has.
 pub(crate) struct Current<const IS_SAFE: bool> {

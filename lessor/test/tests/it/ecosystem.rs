@@ -5,9 +5,9 @@ use std::path::Path;
 use lessor::{Config, Instant, Lessor, Request};
 use lessor_test::{Call, Guarantees, Host, HostError, Step, check};
 use proptest::prelude::*;
+use test_support::standby::{CORRECT, NO_DIRECTORY_SYNC, STALE_TAKEOVER, Standby};
 
 use crate::hosts::grant;
-use crate::standby::{CORRECT, NO_DIRECTORY_SYNC, STALE_TAKEOVER, Standby};
 
 #[test]
 #[cfg_attr(not(all(target_os = "linux", target_env = "gnu")), ignore = "it needs power cuts")]

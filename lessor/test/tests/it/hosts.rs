@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use lessor::{Config, Instant, LeaseId, Request, Ttl};
 use lessor_test::{Call, Failure, Guarantees, Host, HostError, RequestKind, Step, check, steps};
 use proptest::test_runner::{self, RngSeed, TestError, TestRunner};
+use test_support::standby::{self, CORRECT, Standby, Store};
 
 use crate::current::Current;
-use crate::standby::{self, CORRECT, Standby, Store};
 
 /// The shrunk steps of a run of 256 cases, if it fails.
 pub(crate) fn search<H: Host>(seed: u64) -> Option<Vec<Step>> {

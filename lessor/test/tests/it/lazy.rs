@@ -44,6 +44,7 @@ impl<const BUG: u8> Lazy<BUG> {
     ) -> Result<Response, Error> {
         self.index = self.index.next();
         let index = self.index;
+        #[expect(clippy::wildcard_enum_match_arm, reason = "the guarantees list the requests")]
         match request {
             Request::Grant { ttl, .. } if ttl > Ttl::MAX => Err(Error::TtlTooLarge),
             Request::Grant { id, ttl } => {

@@ -12,4 +12,3 @@ mod hosts;
 mod lazy;
 mod own_model;
 mod reports;
-mod standby;

@@ -9,8 +9,7 @@ use lessor_test::{
 };
 use proptest::prelude::*;
 use proptest::test_runner::{TestError, TestRunner};
-
-use crate::standby::{CORRECT, NO_DIRECTORY_SYNC, Replaced, Store as _};
+use test_support::standby::{CORRECT, NO_DIRECTORY_SYNC, Replaced, Store as _};
 
 #[derive(Clone, Debug)]
 enum Operation {

@@ -9,9 +9,9 @@ use std::{env, thread};
 
 use lessor::{Config, Instant, LeaseId, Request};
 use lessor_test::{Call, Guarantees, Host, HostError, Step, check};
+use test_support::standby::{CORRECT, Standby, TIME_LEFT_IS_FROZEN, VOLATILE_IDS};
 
 use crate::hosts::{grant, search};
-use crate::standby::{CORRECT, Standby, TIME_LEFT_IS_FROZEN, VOLATILE_IDS};
 
 /// A host with the standby's bug `BUG`, which also does something at each turn with calls.
 struct Wrapped<const ACTION: u8, const BUG: u8 = CORRECT>(Standby<BUG>);

@@ -74,7 +74,10 @@ enum Step {
 }
 
 fn run(case: &mut Case<Step>, bug: Bug, uses_model: bool) {
-    lessor::knobs::set(lessor::knobs::draw(lessor::knobs::ALL, || case.bits()));
+    lessor::internal::knobs::set(lessor::internal::knobs::draw(
+        lessor::internal::knobs::ALL,
+        || case.bits(),
+    ));
     let millis = |all: &[u64]| Duration::from_millis(case.pick(all));
     let mut config = Config::default()
         .with_revoke_rate(case.pick(&[1, 2, 3, 10]).try_into().unwrap())

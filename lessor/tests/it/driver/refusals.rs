@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use lessor::concurrency::{Error, Mutex, Session};
-use lessor::driver::proxy::{Proxy, ProxyCall, Scope, Subscription, Watcher};
 use lessor::driver::{CallError, Handle, Rejection, RejectionKind};
+use lessor::internal::proxy::{Proxy, ProxyCall, Scope, Subscription, Watcher};
 use lessor::{Item, Request, RequestError, Ttl};
 use tokio::time::sleep;
 

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use lessor::epoch::{FormatError, Output, for_new_log};
-use lessor::knobs::{self, EPOCH_BATCH};
+use lessor::internal::knobs::{self, EPOCH_BATCH};
 use lessor::{Config, Instant, LeaseId, LeaseOrder, RequestError, Response, Ttl};
 use test_support::fuzz::{self, Fuzzer, Offers, when};
 

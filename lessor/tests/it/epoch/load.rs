@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use lessor::epoch::EpochLessor;
-use lessor::knobs::EPOCH_BATCH;
+use lessor::internal::knobs::EPOCH_BATCH;
 use lessor::{Config, Instant, LeaseId, RequestError};
 use test_support::fuzz::Case;
 

@@ -115,7 +115,10 @@ fn assert_restore_picks_new_ids(case: &Case<Step>) {
 
 impl Group {
     fn new(case: &Case<Step>, bug: Bug) -> Self {
-        lessor::knobs::set(lessor::knobs::draw(lessor::knobs::ALL, || case.bits()));
+        lessor::internal::knobs::set(lessor::internal::knobs::draw(
+            lessor::internal::knobs::ALL,
+            || case.bits(),
+        ));
         let millis = |all: &[u64]| match case.pick(all) {
             u64::MAX => Duration::MAX,
             millis => Duration::from_millis(millis),

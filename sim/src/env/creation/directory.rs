@@ -96,7 +96,7 @@ impl Directory {
 
 impl Files for Directory {
     fn cache_bytes(&self) -> usize {
-        self.faults().cache_bytes.unwrap_or_else(|| lessor::knobs::CACHE_BYTES.get())
+        self.faults().cache_bytes.unwrap_or_else(|| lessor::internal::knobs::CACHE_BYTES.get())
     }
 
     async fn open(&self, path: &Path) -> io::Result<OpenFile> {

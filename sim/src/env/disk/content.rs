@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::ops::Range;
 
-use lessor_test::survival::{Fate, Operation};
+use lessor_test::internal::survival::{Fate, Operation};
 
 use super::media::{PAGE, Pages};
 

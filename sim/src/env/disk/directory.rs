@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use lessor_test::survival::lost_names;
+use lessor_test::internal::survival::lost_names;
 
 use super::content::FileId;
 use crate::scenario::Unsynced;

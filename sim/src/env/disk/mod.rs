@@ -13,7 +13,7 @@ mod media;
 mod mount;
 mod power;
 mod state;
-mod volume;
+pub(crate) mod volume;
 
 pub use self::event::{Noted, OnPlatter};
 pub use self::handle::FaultyDisk;
@@ -23,9 +23,7 @@ pub(crate) use self::mount::finish;
 pub(crate) use self::power::directory_seed;
 pub use self::power::{Fuse, FuseAt, PowerCut};
 pub use self::state::Counters;
-pub(crate) use self::volume::DiskFiles;
-#[doc(hidden)]
-pub use self::volume::Volume;
+pub(crate) use self::volume::{DiskFiles, Volume};
 
 #[cfg(test)]
 mod tests {

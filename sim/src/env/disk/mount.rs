@@ -9,8 +9,8 @@ use std::sync::MutexGuard;
 use std::task::{Context, Poll, Waker};
 
 use lessor::backend::{Files, OpenFile};
-use lessor_test::survival::Operation;
-use lessor_test::{DiskOperation, Injected};
+use lessor_test::internal::survival::Operation;
+use lessor_test::internal::{DiskOperation, Injected};
 use redb::{BackendError, StorageBackend};
 
 use super::content::{FileId, out_of_range};
@@ -181,7 +181,7 @@ impl StorageBackend for Mount {
 
 impl Files for Mount {
     fn cache_bytes(&self) -> usize {
-        self.cache_bytes.min(lessor::knobs::CACHE_BYTES.get())
+        self.cache_bytes.min(lessor::internal::knobs::CACHE_BYTES.get())
     }
 
     async fn open(&self, path: &Path) -> io::Result<OpenFile> {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
-use lessor_test::survival::{Fate, Operation, sample_fates};
+use lessor_test::internal::survival::{Fate, Operation, sample_fates};
 
 use super::content::{Content, FileId};
 use super::directory::Directory;

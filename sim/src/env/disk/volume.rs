@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use lessor::backend::{BackendError, Files, OpenFile, RedbBackend};
-use lessor_raft::machine::{BesideStore, FileSystem};
+use lessor_raft::internal::{BesideStore, FileSystem};
 use redb::StorageBackend;
 
 use super::handle::FaultyDisk;

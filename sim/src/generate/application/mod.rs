@@ -98,7 +98,7 @@ impl Deployed {
     }
 
     /// Generates a scenario that tests the members. It may have any fault, and may lower these knobs.
-    pub(crate) fn swarm(&self, seed: u64, knobs: &[lessor::knobs::Knob]) -> Script {
+    pub(crate) fn swarm(&self, seed: u64, knobs: &[lessor::internal::knobs::Knob]) -> Script {
         let draw = &mut Draw::stream(seed, "application/faults");
         let clients = &self.clients;
         let limits = self.limits();
@@ -132,7 +132,12 @@ impl Deployed {
 
     /// Generates a scenario of operator episodes. Each episode has its own seed, so that removing one does not change
     /// the random choices of the others.
-    pub(crate) fn episodes(&self, seed: u64, knobs: &[lessor::knobs::Knob], plan: Plan) -> Script {
+    pub(crate) fn episodes(
+        &self,
+        seed: u64,
+        knobs: &[lessor::internal::knobs::Knob],
+        plan: Plan,
+    ) -> Script {
         let mut draw = Draw::stream(seed, "episodes");
         let names = plan(&mut |bound| draw.below(bound));
         let episode = |name: &str| {
@@ -141,8 +146,11 @@ impl Deployed {
             step(Duration::ZERO, Activity::Admin(episode).once())
         };
         let mut scenario = self.scenario(seed, names.into_iter().map(episode).collect());
-        let all = lessor::knobs::ALL.iter().chain(lessor_raft::knobs::ALL).chain(knobs);
-        scenario.deployment.knobs = lessor::knobs::draw(all, || draw.bits());
+        let all = lessor::internal::knobs::ALL
+            .iter()
+            .chain(lessor_raft::internal::knobs::ALL)
+            .chain(knobs);
+        scenario.deployment.knobs = lessor::internal::knobs::draw(all, || draw.bits());
         scenario
     }
 

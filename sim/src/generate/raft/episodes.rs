@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use lessor::knobs::Knob;
+use lessor::internal::knobs::Knob;
 use lessor::{LeaseId, MemberId, Request, Ttl};
-use lessor_raft::knobs::MAX_ROW_BYTES;
+use lessor_raft::internal::knobs::MAX_ROW_BYTES;
 use strum::VariantArray as _;
 
 use super::{limits, rate};

@@ -11,7 +11,7 @@ use futures_util::future::LocalBoxFuture;
 use lessor::MemberId;
 use lessor::backend::{Backend, RedbBackend};
 use lessor::driver::Handle;
-use lessor::knobs::Knob;
+use lessor::internal::knobs::Knob;
 
 use super::client::{Client, ClientError};
 use super::logging::LogFilter;

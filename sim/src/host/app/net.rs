@@ -9,7 +9,7 @@ use std::task::{Context, Poll, Wake};
 
 use futures_core::Stream;
 use lessor::MemberId;
-use lessor_raft::machine::ByteStream;
+use lessor_raft::internal::ByteStream;
 use madsim::runtime::{Handle, NodeHandle};
 use madsim::task::JoinHandle;
 use tokio::io::DuplexStream;

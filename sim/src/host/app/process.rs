@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::task::{Poll, ready};
 use std::time::Duration;
 
-use lessor::driver::simulation::{ExecutorPlatform, Milestone, Task};
+use lessor::internal::simulation::{ExecutorPlatform, Milestone, Task};
 use lessor::{Instant, LeaseId};
 use tokio::sync::{Notify, Semaphore};
 

@@ -5,11 +5,11 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use futures_util::future::BoxFuture;
-use lessor::driver::simulation::ExecutorPlatform as _;
 use lessor::driver::{Handle, Rejection, RejectionKind};
+use lessor::internal::simulation::ExecutorPlatform as _;
 use lessor::{MemberId, Request, RequestError};
-use lessor_raft::machine::{Callback, FileSystem, Listener, Platform, Stream, start_client};
-use lessor_raft::serving::{ClientServer, Engine, Outcome};
+use lessor_raft::internal::{Callback, FileSystem, Listener, Platform, Stream, start_client};
+use lessor_raft::internal::{ClientServer, Engine, Outcome};
 use lessor_raft::{ClientConfig, Security};
 use tokio::sync::oneshot;
 

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use lessor::driver::proxy::{Proxy, ProxyCall, QUEUES, Subscription, Watcher};
 use lessor::driver::{Handle, WeakHandle};
+use lessor::internal::proxy::{Proxy, ProxyCall, QUEUES, Subscription, Watcher};
 use lessor::{LogIndex, MemberId};
 use tokio::sync::Semaphore;
 

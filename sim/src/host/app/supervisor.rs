@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use lessor::MemberId;
-use lessor::driver::proxy::{CauseSender, Responder};
+use lessor::internal::proxy::{CauseSender, Responder};
 use madsim::runtime::NodeHandle;
 
 use super::application::Run;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use lessor::MemberId;
-use lessor::driver::simulation::QUEUES;
+use lessor::internal::simulation::QUEUES;
 
 use super::stages::Audit;
 use crate::judge::PropertyDef;

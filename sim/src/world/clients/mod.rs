@@ -20,7 +20,7 @@ use std::ops::{Index, IndexMut};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use lessor::driver::simulation::QUEUES;
+use lessor::internal::simulation::QUEUES;
 use lessor::{Item, LeaseId, LogIndex, MemberId, Request};
 
 pub(crate) use self::client::CallFault;

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use lessor::MemberId;
-use lessor_raft::machine::StreamDescriber;
+use lessor_raft::internal::StreamDescriber;
 
 /// The machine at one end of a connection.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

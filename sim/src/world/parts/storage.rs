@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use lessor::{MemberId, Transaction};
-use lessor_raft::machine::saved_starts;
+use lessor_raft::internal::saved_starts;
 use lessor_test::Directory;
 
 use crate::env::disk::{FaultyDisk, Fuse, FuseAt, directory_seed};

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use lessor_etcd::proto::etcdserverpb::Member;
 use lessor_etcd::{Settings, with_tables};
-use lessor_raft::machine::{Advice, Diagnosis, Platform};
-use lessor_raft::pem::PemFile;
+use lessor_raft::internal::PemFile;
+use lessor_raft::internal::{Advice, Diagnosis, Platform};
 use lessor_raft::{ClientListener, Security, Tls, member_id};
 
 use super::flags::{Args, ClusterState, CompactionMode, duration};
@@ -99,7 +99,7 @@ fn with_data_dir(
     raft.leases.lock_ttl = args.lock_ttl;
     raft.store = with_tables;
     raft.recovery_tag = args.min_revision;
-    raft.is_upkeep = Some(lessor_etcd::is_upkeep);
+    raft.is_upkeep = Some(lessor_etcd::internal::is_upkeep);
     // Reads are served from memory.
     raft.cache_bytes = 4 << 20;
     set_timing(&mut raft, &args)?;

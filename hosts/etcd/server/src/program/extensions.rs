@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use http::{Request, Response};
-use lessor_raft::machine::BackupSource;
+use lessor_raft::internal::BackupSource;
 use tonic::Status;
 use tonic::body::Body;
 

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use lessor_raft::machine::TokioPlatform;
+use lessor_raft::internal::TokioPlatform;
 use tracing::{error, warn};
 
 use self::listener::Listeners;

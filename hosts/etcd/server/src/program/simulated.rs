@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use clap::Parser as _;
-use lessor_raft::machine::Platform;
+use lessor_raft::internal::Platform;
 
 use super::flags::Args;
 use super::metrics::Metrics;

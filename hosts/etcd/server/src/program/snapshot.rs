@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures_util::{StreamExt as _, stream};
 use lessor_etcd::proto::etcdserverpb::SnapshotResponse;
-use lessor_raft::machine::BackupSource;
+use lessor_raft::internal::BackupSource;
 use lessor_raft::redb::StorageBackend;
 use ring::digest::{self, SHA256};
 use tempfile::TempDir;

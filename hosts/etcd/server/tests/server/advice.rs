@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use lessor::backend::RedbBackend;
 use lessor::redb::{Database, ReadableTable as _};
 use lessor::{LogIndex, MemberId};
-use lessor_raft::machine::{Advice, Diagnosis, Recovery};
+use lessor_raft::internal::{Advice, Diagnosis, Recovery};
 use lessor_raft::{Admin, BarCause, Config, OpenError, RaftError, Security};
 
 use crate::bystanders::{addresses, assert_serve, copied, production, restored, start_all};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use lessor::MemberId;
-use lessor_raft::pem::provider;
+use lessor_raft::internal::provider;
 use lessor_raft::{Admin, AdminError, Security, Tls};
 use test_support::certificates::{
     Authority, CertificateParams, Identity, KeyPair, authority, expire, issue,

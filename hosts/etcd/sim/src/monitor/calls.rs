@@ -5,10 +5,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use lessor::LogIndex;
-use lessor_etcd::NodeLimits;
+use lessor_etcd::internal::NodeLimits;
 use lessor_etcd::proto::etcdserverpb::LeaseGrantRequest;
 use lessor_etcd::proto::v3lockpb::LockRequest;
-use lessor_sim::server::{Connection, ConnectionEnd, Note, NoteKind, Observation};
+use lessor_sim::internal::server::{Connection, ConnectionEnd, Note, NoteKind, Observation};
 use tonic::{Code, Status};
 
 use super::record::Record;

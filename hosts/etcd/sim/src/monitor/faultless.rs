@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use lessor_etcd::proto::mvccpb::event::EventType;
-use lessor_sim::server::{EARLY_EXIT, OPAQUE_CLIENT, Severity, UNRENEWED_LEASE, Warning};
+use lessor_sim::internal::server::{EARLY_EXIT, OPAQUE_CLIENT, Severity, UNRENEWED_LEASE, Warning};
 
 use super::record::{Hold, Lease};
 use super::warnings::{Comparison, how_to_allow};

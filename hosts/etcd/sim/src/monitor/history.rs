@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use lessor_etcd::proto::mvccpb::Event;
 use lessor_etcd::proto::mvccpb::event::EventType;
-use lessor_sim::server::Note;
+use lessor_sim::internal::server::Note;
 
 use crate::describe;
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::{Buf as _, BytesMut};
 use http::{HeaderMap, HeaderName, HeaderValue};
-use lessor_sim::server::{ConnectionEnd, Decoder};
+use lessor_sim::internal::server::{ConnectionEnd, Decoder};
 use tonic::{Code, Status};
 
 use super::calls::Calls;

@@ -10,7 +10,7 @@ use futures_util::{StreamExt as _, stream};
 use lessor_etcd::Node;
 use lessor_etcd::proto::etcdserverpb::watch_request::RequestUnion;
 use lessor_etcd::proto::etcdserverpb::{WatchCreateRequest, WatchRequest};
-use lessor_sim::server::{Caller, Connection, Decoder, Machine, Monitor, Scope, Warning};
+use lessor_sim::internal::server::{Caller, Connection, Decoder, Machine, Monitor, Scope, Warning};
 
 use self::calls::Calls;
 use self::history::History;

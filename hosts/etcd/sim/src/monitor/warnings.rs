@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use lessor_etcd::proto::mvccpb::event::EventType;
-use lessor_sim::server::{Caller, Scope, Severity, UNRENEWED_LEASE, Warning};
+use lessor_sim::internal::server::{Caller, Scope, Severity, UNRENEWED_LEASE, Warning};
 
 use super::CallId;
 use super::history::{History, Write};

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use lessor_etcd::internal::describe;
 use lessor_etcd::proto::etcdserverpb::response_op::Response;
 use lessor_etcd::proto::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, DeleteRangeResponse, HashKvRequest, LeaseGrantRequest,
@@ -15,11 +16,10 @@ use lessor_etcd::proto::v3electionpb::{
 };
 use lessor_etcd::proto::v3lockpb::{LockRequest, UnlockRequest};
 use lessor_etcd::{Error, Node};
+use test_support::etcd::spec::header;
 
 use super::locks::NAME;
 use super::log::TTL_SECS;
-use super::messages;
-use super::spec::header;
 use super::words::{self, fields};
 
 #[derive(Clone, Debug)]
@@ -181,7 +181,7 @@ impl fmt::Display for Rpc {
         let lease = |method, id| words::request(method, &LeaseRevokeRequest { id });
         let queue =
             |method, lease| words::request(method, &LockRequest { name: NAME.into(), lease });
-        let held = |it: &LeaderKey| format!("{} of revision {}", messages::key(&it.key), it.rev);
+        let held = |it: &LeaderKey| format!("{} of revision {}", describe::key(&it.key), it.rev);
         f.write_str(&match self {
             Self::Range(request) => words::request("Range", request),
             Self::Put(request) => words::request("Put", request),
@@ -197,7 +197,7 @@ impl fmt::Display for Rpc {
             Self::KeepAlive(id) => lease("LeaseKeepAlive", *id),
             Self::TimeToLive(id) => lease("LeaseTimeToLive", *id),
             Self::Lock(id) => queue("Lock", *id),
-            Self::Unlock(key) => format!("Unlock {}", messages::key(&key.key)),
+            Self::Unlock(key) => format!("Unlock {}", describe::key(&key.key)),
             Self::Campaign(id, value) => format!("{} as {value}", queue("Campaign", *id)),
             Self::Proclaim(key, value) => format!("Proclaim {} as {value}", held(key)),
             Self::Resign(key) => format!("Resign {}", held(key)),

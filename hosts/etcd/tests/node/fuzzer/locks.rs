@@ -3,14 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use lessor_etcd::internal::describe;
+use lessor_etcd::internal::store::command::Kind;
 use lessor_etcd::proto::etcdserverpb::compare::CompareTarget;
 use lessor_etcd::proto::mvccpb::KeyValue;
-use lessor_etcd::proto::store::command::Kind;
 use lessor_etcd::proto::v3electionpb::LeaderKey;
+use test_support::etcd::spec::KeySpace;
 
 use super::log::Entry;
-use super::messages;
-use super::spec::KeySpace;
 
 pub(super) const NAME: &[u8] = b"A";
 
@@ -143,5 +143,5 @@ fn queue(state: &KeySpace) -> impl Iterator<Item = &KeyValue> {
 }
 
 fn name(key: &[u8], created: i64) -> String {
-    format!("the key {} of revision {created}", messages::key(key))
+    format!("the key {} of revision {created}", describe::key(key))
 }

@@ -6,13 +6,13 @@ use lessor::{
     Change, LeaseId, LeaseRecord, LogIndex, Request, RequestError, Response, TimeToLive, Ttl, Write,
 };
 use lessor_etcd::Error;
+use lessor_etcd::internal::store::command::Kind;
+use lessor_etcd::internal::store::reply::Refusal;
+use lessor_etcd::internal::store::{Command, Reply};
 use lessor_etcd::proto::etcdserverpb::TxnResponse;
-use lessor_etcd::proto::store::command::Kind;
-use lessor_etcd::proto::store::reply::Refusal;
-use lessor_etcd::proto::store::{Command, Reply};
 use prost::Message as _;
+use test_support::etcd::spec::KeySpace;
 
-use super::spec::KeySpace;
 use super::words;
 
 /// The TTL that every renew and read finds. It is longer than any case.

@@ -6,14 +6,14 @@ use std::sync::{Arc, Mutex};
 
 use futures_util::FutureExt as _;
 use lessor::backend::{Backend, BackendError};
-use lessor::driver::proxy::{Proxy, ProxyCall, Responder};
+use lessor::internal::proxy::{Proxy, ProxyCall, Responder};
 use lessor::{Change, Digest, LogIndex, Request, Transaction, Write};
-use lessor_etcd::proto::store::Reply;
+use lessor_etcd::internal::store::Reply;
 use lessor_etcd::{KeyStore, Node, Replica, Settings};
 use prost::Message as _;
+use test_support::etcd::spec::RESERVED_LEASE;
 
 use super::log::{Log, Outcome, reply};
-use super::spec::RESERVED_LEASE;
 use super::store::Store;
 use super::words::{self, difference, fields};
 

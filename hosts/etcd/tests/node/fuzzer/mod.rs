@@ -5,11 +5,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use lessor::{LeaseId, Request};
+use lessor_etcd::Settings;
+use lessor_etcd::internal::knobs;
 use lessor_etcd::proto::etcdserverpb::watch_request::RequestUnion;
 use lessor_etcd::proto::etcdserverpb::{
     self, PutRequest, WatchCancelRequest, WatchProgressRequest,
 };
-use lessor_etcd::{Settings, knobs};
+use test_support::etcd::{requests, spec};
 use test_support::fuzz::{Case, Fuzzer, Offers, when};
 
 use self::calls::Rpc;
@@ -29,19 +31,9 @@ mod liveness;
 mod locks;
 mod log;
 mod member;
-#[expect(dead_code, reason = "the simulator's traces use the rest")]
-#[path = "../../../sim/src/describe/messages.rs"]
-mod messages;
-#[path = "../../../sim/tests/simulation/server/requests.rs"]
-mod requests;
 mod results;
-#[expect(dead_code, reason = "the server's simulation uses the rest")]
-#[path = "../../../sim/tests/simulation/server/spec/mod.rs"]
-mod spec;
 mod store;
 mod streams;
-#[path = "../../../sim/tests/simulation/server/text.rs"]
-mod text;
 mod words;
 
 const FUZZER: Fuzzer = Fuzzer {
@@ -149,12 +141,14 @@ impl requests::Source for Source<'_> {
 impl World {
     fn new(case: &Case<Step>) -> Self {
         let knobs =
-            lessor::knobs::draw(knobs::ALL.iter().chain(knobs::refusing::ALL), || case.bits());
+            lessor::internal::knobs::draw(knobs::ALL.iter().chain(knobs::refusing::ALL), || {
+                case.bits()
+            });
         case.say(|| {
             let lowered = knobs.iter().map(|(name, value)| format!(" {name}={value}"));
             format!("lowered knobs:{}", String::from_iter(lowered))
         });
-        lessor::knobs::set(knobs);
+        lessor::internal::knobs::set(knobs);
         let mut settings = Settings::default();
         settings.quota = case.pick(&[3_000, 20_000, 1 << 30, 1 << 30]);
         settings.watch_batch_bytes = case.pick(&[0, 1, 100, 1 << 20]);

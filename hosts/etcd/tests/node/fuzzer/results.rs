@@ -3,20 +3,21 @@
 use std::iter::once;
 use std::time::Duration;
 
-use lessor_etcd::knobs::refusing::READ_BYTES;
+use lessor_etcd::Error;
+use lessor_etcd::internal::NodeLimits;
+use lessor_etcd::internal::knobs::refusing::READ_BYTES;
+use lessor_etcd::internal::store::Membership;
+use lessor_etcd::internal::store::command::Kind;
 use lessor_etcd::proto::etcdserverpb::request_op::Request;
 use lessor_etcd::proto::etcdserverpb::{CompactionRequest, RangeRequest, TxnRequest};
-use lessor_etcd::proto::store::Membership;
-use lessor_etcd::proto::store::command::Kind;
 use lessor_etcd::proto::v3electionpb::LeaderKey;
-use lessor_etcd::{Error, NodeLimits};
+use test_support::etcd::spec::{KeySpace, LEASE_BYTES, RESERVED_LEASE, defects};
 
 use super::calls::{Answer, Body, Rpc};
 use super::clients::Call;
 use super::faults::{APPLY_TIMEOUT, Faults};
 use super::locks::{self, NAME};
 use super::log::{Entry, Log, TTL_SECS};
-use super::spec::{KeySpace, LEASE_BYTES, RESERVED_LEASE, defects};
 use super::words::{self, contrast, fields};
 
 /// A call that has returned.

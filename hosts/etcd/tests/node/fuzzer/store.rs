@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use lessor::backend::{Backend, BackendError, Stored};
 use lessor::{Change, LeaseId, LeaseRecord, LogIndex, Transaction, Write};
-use lessor_etcd::proto::store::Row;
+use lessor_etcd::internal::store::Row;
 use prost::Message as _;
 
 #[derive(Clone, Default)]

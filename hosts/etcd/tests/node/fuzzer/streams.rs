@@ -6,17 +6,17 @@ use std::task::Poll;
 
 use futures_util::stream::{self, BoxStream};
 use futures_util::{FutureExt as _, StreamExt as _};
-use lessor_etcd::knobs::refusing::STREAM_BYTES;
+use lessor_etcd::internal::knobs::refusing::STREAM_BYTES;
 use lessor_etcd::proto::etcdserverpb::watch_request::RequestUnion;
 use lessor_etcd::proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
 use lessor_etcd::proto::mvccpb::{Event, KeyValue};
 use lessor_etcd::proto::v3electionpb::{LeaderRequest, LeaderResponse};
 use lessor_etcd::{Error, Node};
+use test_support::etcd::spec::{KeySpace, contains, kv};
 use tokio::sync::mpsc;
 
 use super::faults::Faults;
 use super::locks::NAME;
-use super::spec::{KeySpace, contains, kv};
 use super::words::{difference, fields};
 
 /// How often one read polls a stream. A busy one yields between its polls of the history.

@@ -4,12 +4,11 @@
 use std::fmt::Debug;
 
 use lessor::Request;
-use lessor_etcd::proto::store::Command;
-use lessor_etcd::proto::store::command::Kind;
+use lessor_etcd::internal::describe;
+use lessor_etcd::internal::store::Command;
+use lessor_etcd::internal::store::command::Kind;
 use prost::Message;
-
-use super::messages;
-use super::text::shorten;
+use test_support::etcd::text::shorten;
 
 /// How many characters of a key or value are shown.
 const STRING_CHARS: usize = 24;
@@ -17,11 +16,11 @@ const STRING_CHARS: usize = 24;
 const CONTEXT_WORDS: usize = 14;
 
 pub(super) fn request(method: &str, message: &impl Message) -> String {
-    format!("{method} {}", messages::request(method, &message.encode_to_vec()).text)
+    format!("{method} {}", describe::request(method, &message.encode_to_vec()).text)
 }
 
 pub(super) fn response(method: &str, message: &impl Message) -> String {
-    messages::response(method, &message.encode_to_vec())
+    describe::response(method, &message.encode_to_vec())
 }
 
 pub(super) fn command(kind: &Kind) -> String {

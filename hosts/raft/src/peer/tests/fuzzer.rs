@@ -44,7 +44,9 @@ const SMALLEST_LOG_BYTES: u64 = 64;
 #[test]
 fn fuzzer() {
     FUZZER.run(|case| {
-        lessor::knobs::set(lessor::knobs::draw(crate::knobs::ALL, || case.bits()));
+        lessor::internal::knobs::set(lessor::internal::knobs::draw(crate::knobs::ALL, || {
+            case.bits()
+        }));
         if case.one_in(8) {
             return Conflict::fuzz(case);
         }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, StreamExt as _};
-use lessor::driver::proxy::{Proxy, ProxyCall, Responder, Scope, Watcher};
 use lessor::driver::{Handle, Rejection, RejectionKind, WatchEvent};
+use lessor::internal::proxy::{Proxy, ProxyCall, Responder, Scope, Watcher};
 use lessor::{
     Error, Item, LeaseId, LogIndex, MemberId, Request, RequestError, Response, Term, Ttl,
 };

@@ -97,8 +97,8 @@ struct World {
 
 impl World {
     async fn new(case: &Case<Step>) -> Self {
-        let knobs = crate::knobs::ALL.iter().chain([&lessor::knobs::WATCH_CAPACITY]);
-        lessor::knobs::set(lessor::knobs::draw(knobs, || case.bits()));
+        let knobs = crate::knobs::ALL.iter().chain([&lessor::internal::knobs::WATCH_CAPACITY]);
+        lessor::internal::knobs::set(lessor::internal::knobs::draw(knobs, || case.bits()));
         let members = case.pick(&[1, 2, 2, 3]);
         let timeout = Duration::from_millis(case.pick(&[400, 2_000, 10_000]));
         case.say(|| format!("{members} members, and a timeout of {timeout:?}"));

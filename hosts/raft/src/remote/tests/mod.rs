@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use lessor::backend::MemoryBackend;
-use lessor::driver::proxy::{ProxyCall, Scope, Watcher};
 use lessor::driver::{
     Driver, Handle, LocalLog, Rejection, RejectionKind, TokioRuntime, WatchEvent,
 };
+use lessor::internal::proxy::{ProxyCall, Scope, Watcher};
 use lessor::{Instant, LeaseId, LogIndex, MemberId, Request, RequestError, Response, Term, Ttl};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 

@@ -84,7 +84,9 @@ struct Process {
 
 impl Machine {
     fn new(case: &Case<Step>) -> Self {
-        lessor::knobs::set(lessor::knobs::draw(crate::knobs::ALL, || case.bits()));
+        lessor::internal::knobs::set(lessor::internal::knobs::draw(crate::knobs::ALL, || {
+            case.bits()
+        }));
         let blocks = case.pick(&[1, 2, 3, 6]);
         case.say(|| format!("a member with a journal of {blocks} blocks saves its first batch"));
         let mut machine = Self {

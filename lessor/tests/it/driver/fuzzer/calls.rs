@@ -3,8 +3,8 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use lessor::driver::proxy::Proxy;
 use lessor::driver::{CallError, Handle, Rejection, RejectionKind};
+use lessor::internal::proxy::Proxy;
 use lessor::{Command, Error, Item, LogIndex, Request, RequestError, RequestId, Ttl};
 use lessor_spec::words;
 

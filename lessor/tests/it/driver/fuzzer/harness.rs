@@ -6,7 +6,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use lessor::driver::LocalLog;
-use lessor::{Config, Request, Ttl, knobs};
+use lessor::internal::knobs;
+use lessor::{Config, Request, Ttl};
 use test_support::fuzz::Case;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;

@@ -5,8 +5,9 @@ use std::panic::resume_unwind;
 use std::time::Duration;
 
 use lessor::backend::{Backend as _, HostTables, RedbBackend};
+use lessor::internal::knobs;
 use lessor::{
-    Change, HostCommand, Instant, Item, LeaseId, LogIndex, RangeDelete, Transaction, Write, knobs,
+    Change, HostCommand, Instant, Item, LeaseId, LogIndex, RangeDelete, Transaction, Write,
 };
 use redb::{
     ReadTransaction, ReadableDatabase as _, ReadableTable as _, TableDefinition, WriteTransaction,

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
-use lessor::driver::proxy::{Proxy, ProxyCall, Subscription, Watcher};
 use lessor::driver::{Forward, Forwarded, Handle, Rejection, RejectionKind};
+use lessor::internal::proxy::{Proxy, ProxyCall, Subscription, Watcher};
 use lessor::{Checkpoint, Command, Error, LeaseId, MemberId, Request, RequestError};
 
 use super::log::{self, OTHER};

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use lessor::Instant;
-use lessor::driver::simulation::{ExecutorPlatform, Task};
 use lessor::driver::{Runtime, TokioRuntime};
+use lessor::internal::simulation::{ExecutorPlatform, Task};
 use tokio::sync::oneshot;
 
 use super::world::{Fault, Shared};

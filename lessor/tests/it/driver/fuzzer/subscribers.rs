@@ -5,8 +5,9 @@ use std::future::poll_fn;
 use std::pin::Pin;
 
 use futures_core::Stream as _;
+use lessor::ExpiredBatch;
 use lessor::driver::{Expired, Handle, Missed};
-use lessor::{ExpiredBatch, knobs};
+use lessor::internal::knobs;
 
 use super::engine::expect_running;
 use super::poll_once;

@@ -1,7 +1,8 @@
 //! A client that watches, and compares each event with the log.
 
 use lessor::driver::WatchEvent;
-use lessor::{Item, LogIndex, knobs};
+use lessor::internal::knobs;
+use lessor::{Item, LogIndex};
 
 use super::Client;
 use super::engine::expect_running;

@@ -100,7 +100,7 @@ impl Shared {
 
     pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
         let guard = self.on_drop(|_| {});
-        let task: lessor::driver::simulation::Task<'_> = Box::pin(async move {
+        let task: lessor::internal::simulation::Task<'_> = Box::pin(async move {
             let _guard = guard;
             task.await;
         });

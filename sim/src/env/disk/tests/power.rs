@@ -3,7 +3,7 @@
 use std::io;
 use std::ops::Bound;
 
-use lessor_test::survival::SECTOR;
+use lessor_test::internal::survival::SECTOR;
 use redb::StorageBackend;
 
 use crate::env::disk::{Counters, FaultyDisk, Fuse, FuseAt, Mount, PowerCut};

@@ -5,7 +5,7 @@ use std::ops::Deref;
 
 use lessor::concurrency::{Election, Error, Leadership, Mutex, MutexGuard, Session};
 use lessor::driver::WatchEvent;
-use lessor::driver::simulation::QUEUES;
+use lessor::internal::simulation::QUEUES;
 
 use super::activity::Activity;
 use super::{Interrupted, RETRY_DELAY, Worker};

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 
 use lessor::concurrency::{self, Election, Error, Observation, Session};
 use lessor::driver::Watch;
-use lessor::driver::simulation::QUEUES;
+use lessor::internal::simulation::QUEUES;
 use lessor::{Item, LogIndex};
 
 use super::activity::Activity;

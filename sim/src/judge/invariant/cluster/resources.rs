@@ -3,7 +3,7 @@
 //! rejected for its size.
 
 use lessor::{Command, Error, Request, RequestError};
-use lessor_raft::machine::Stats;
+use lessor_raft::internal::Stats;
 use postcard::ser_flavors::Size;
 
 use super::{entry_bytes, message_bytes, within};

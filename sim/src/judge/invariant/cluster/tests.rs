@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use lessor::backend::Stored;
 use lessor::{Error, Instant, LogIndex, MemberId, MemberInput, Request, RequestError, Role, Term};
-use lessor_raft::machine::Stats;
+use lessor_raft::internal::Stats;
 use lessor_raft::{GroupError, MemberState, Remedy, Status};
 use serde_json::json;
 

@@ -1,7 +1,7 @@
 //! The rules of `lessor-test` on the clients' [history](crate::judge::history), as checkers for any host.
 
 use lessor::Ttl;
-use lessor_test::history::{Contradiction, RULES};
+use lessor_test::internal::history::{Contradiction, RULES};
 
 use crate::judge::history::{Call, History};
 use crate::judge::{Check, Checker, PropertyDef, Subject};

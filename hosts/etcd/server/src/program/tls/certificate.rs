@@ -4,7 +4,7 @@
     reason = "yasna's methods are not generic enough in their lifetimes"
 )]
 
-use lessor_raft::pem::provider;
+use lessor_raft::internal::provider;
 use yasna::parse_der;
 
 /// The object identifier 2.5.4.3, in DER.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use lessor_raft::pem::PemFile;
+use lessor_raft::internal::PemFile;
 use lessor_raft::{Security, Tls};
 use tokio_rustls::rustls::client::verify_server_name;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};

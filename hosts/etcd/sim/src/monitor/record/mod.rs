@@ -15,7 +15,7 @@ use lessor_etcd::proto::v3electionpb::{
     CampaignResponse, LeaderRequest, LeaderResponse, ResignRequest,
 };
 use lessor_etcd::proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest};
-use lessor_sim::server::Connection;
+use lessor_sim::internal::server::Connection;
 
 pub(super) use self::leases::{Lease, Leases, Renewal};
 use self::retries::Retries;

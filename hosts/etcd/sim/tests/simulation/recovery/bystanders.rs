@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use lessor_raft::machine::Advice;
+use lessor_raft::internal::Advice;
 use tokio::time::sleep;
 
 use super::cluster::{Cluster, Start};

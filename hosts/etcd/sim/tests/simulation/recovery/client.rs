@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lessor::Ttl;
-use lessor::driver::simulation::ExecutorPlatform as _;
+use lessor::internal::simulation::ExecutorPlatform as _;
 use lessor_etcd::proto::etcdserverpb::{PutRequest, RangeRequest};
-use lessor_server::embedded::Started;
-use lessor_sim::server::{KeyRange, Note, NoteKind};
+use lessor_server::internal::embedded::Started;
+use lessor_sim::internal::server::{KeyRange, Note, NoteKind};
 use tokio::time::{sleep, timeout};
 
 use super::machine::{Machine, Process};

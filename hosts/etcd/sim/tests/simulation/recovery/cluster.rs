@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lessor::{LogIndex, MemberId};
-use lessor_raft::machine::{Advice, Platform as _, Recovery};
+use lessor_raft::internal::{Advice, Platform as _, Recovery};
 use lessor_raft::{Admin, OpenError, Roster, Security};
 use tokio::time::sleep;
 

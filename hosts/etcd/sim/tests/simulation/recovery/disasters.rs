@@ -6,8 +6,8 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use lessor::{LogIndex, MemberId};
 use lessor_raft::Roster;
-use lessor_raft::machine::{Advice, Diagnosis, Platform as _, Reader, Recovery};
-use lessor_sim::machine::Interruption;
+use lessor_raft::internal::{Advice, Diagnosis, Platform as _, Reader, Recovery};
+use lessor_sim::internal::machine::Interruption;
 use tokio::time::sleep;
 
 use super::bystanders::ENCOUNTER;

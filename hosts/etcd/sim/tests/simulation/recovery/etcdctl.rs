@@ -10,7 +10,7 @@ use lessor_etcd::Error;
 use lessor_etcd::proto::etcdserverpb::watch_request::RequestUnion;
 use lessor_etcd::proto::etcdserverpb::*;
 use lessor_raft::ClientConfig;
-use lessor_raft::machine::{Platform, start_client};
+use lessor_raft::internal::{Platform, start_client};
 use ring::digest::{SHA256, digest};
 use tokio::time::timeout;
 use tonic::{Code, Status};

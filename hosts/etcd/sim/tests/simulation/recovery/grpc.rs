@@ -6,8 +6,8 @@ use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::http2::handshake;
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use lessor_raft::machine::Platform as _;
-use lessor_sim::machine::Volume;
+use lessor_raft::internal::Platform as _;
+use lessor_sim::internal::machine::Volume;
 use prost::Message;
 use tonic::{Code, Status};
 

@@ -3,10 +3,10 @@
 use std::fmt;
 use std::sync::{Arc, Mutex, OnceLock};
 
-use lessor_raft::machine::{Advice, Platform as _};
-use lessor_server::embedded::{self, Failure, Options, Started, no_connections};
-use lessor_sim::machine::{self, Host, Interruption, Volume};
-use lessor_sim::server::Note;
+use lessor_raft::internal::{Advice, Platform as _};
+use lessor_server::internal::embedded::{self, Failure, Options, Started, no_connections};
+use lessor_sim::internal::machine::{self, Host, Interruption, Volume};
+use lessor_sim::internal::server::Note;
 use tokio::sync::Notify;
 
 use super::client::Keys;

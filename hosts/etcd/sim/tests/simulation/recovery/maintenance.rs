@@ -7,7 +7,7 @@ use super::cluster::{Cluster, Start};
 use super::damage::STORE;
 use super::machine::Machine;
 use super::run::Rule;
-use lessor_raft::machine::Advice;
+use lessor_raft::internal::Advice;
 
 impl Cluster {
     /// A member meets an I/O error while it serves, several times. It may exit, and then needs only a restart.

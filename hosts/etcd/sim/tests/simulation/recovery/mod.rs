@@ -4,7 +4,7 @@
 //! follows the guide and the error messages, and a [`client`] at each member checks the [`Rule`]s.
 #![cfg(tokio_unstable)]
 
-use lessor_server::knobs::{LISTED_LEASES, SNAPSHOT_CHUNK_BYTES};
+use lessor_server::internal::knobs::{LISTED_LEASES, SNAPSHOT_CHUNK_BYTES};
 use lessor_sim::Simulation;
 
 use self::run::{Rule, Run, Verdict};
@@ -30,8 +30,8 @@ mod run;
 fn recovery_rules() {
     // The server's other knobs make it shed load, which these clients do not expect.
     let knobs = [
-        lessor_etcd::knobs::ALL,
-        lessor_raft::knobs::refusing::ALL,
+        lessor_etcd::internal::knobs::ALL,
+        lessor_raft::internal::knobs::refusing::ALL,
         &[SNAPSHOT_CHUNK_BYTES, LISTED_LEASES],
     ]
     .concat();

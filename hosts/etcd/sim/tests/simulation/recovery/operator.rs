@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use lessor::MemberId;
-use lessor_raft::machine::Advice;
+use lessor_raft::internal::Advice;
 
 use super::client::Keys;
 use super::cluster::{Backup, Cluster, Start};

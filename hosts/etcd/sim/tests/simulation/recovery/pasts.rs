@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lessor_etcd::proto::etcdserverpb::PutRequest;
-use lessor_raft::machine::Advice;
+use lessor_raft::internal::Advice;
 use tokio::time::sleep;
 
 use super::cluster::{Cluster, Start};

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use lessor::Ttl;
 use lessor::driver::{CallError, Handle, Watch, WatchEvent};
 use lessor_raft::ClientConfig;
-use lessor_raft::knobs::refusing::CLIENT_WATCHES;
-use lessor_raft::machine::{Platform, start_client};
-use lessor_sim::machine::{Process, Volume};
+use lessor_raft::internal::knobs::refusing::CLIENT_WATCHES;
+use lessor_raft::internal::{Platform, start_client};
+use lessor_sim::internal::machine::{Process, Volume};
 
 use super::cluster::Cluster;
 use super::grpc::NATIVE_PORT;

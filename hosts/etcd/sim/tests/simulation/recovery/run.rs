@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use lessor_sim::Client;
-use lessor_sim::machine::Host;
-use lessor_sim::server::{Note, NoteKind};
+use lessor_sim::internal::machine::Host;
+use lessor_sim::internal::server::{Note, NoteKind};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
 use tokio::time::sleep;

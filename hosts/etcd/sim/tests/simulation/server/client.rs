@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use lessor::MemberId;
 use lessor::driver::Executor;
+use test_support::etcd::requests::Source;
+use test_support::etcd::spec::KeySpace;
 
 use crate::server::model::Model;
 use crate::server::profile::Profile;
 use crate::server::property::Violation;
-use crate::server::requests::Source;
-use crate::server::spec::KeySpace;
 use crate::server::{FAULTY, State, lock};
 
 #[derive(Clone)]

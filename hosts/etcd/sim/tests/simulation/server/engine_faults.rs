@@ -4,14 +4,14 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use lessor::driver::Handle;
-use lessor::driver::proxy::{Proxy, ProxyCall};
+use lessor::internal::proxy::{Proxy, ProxyCall};
 use lessor::{LogIndex, Request, RequestError, Response};
-use lessor_sim::server::Machine;
+use lessor_sim::internal::server::Machine;
+use test_support::etcd::spec::RESERVED_LEASE;
 
 use crate::server::lock;
 use crate::server::model::Model;
 use crate::server::profile::pick;
-use crate::server::spec::RESERVED_LEASE;
 
 #[derive(Clone, Copy)]
 enum Fault {

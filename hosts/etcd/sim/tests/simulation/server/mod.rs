@@ -1,6 +1,6 @@
 //! `lessor-server` on a simulated Raft cluster. `LESSOR_SIM_SEEDS=5000` runs more seeds.
 //!
-//! The [`Model`] runs the [`spec`] on the members' transactions in log order, and the [`checkers`] compare every
+//! The [`Model`] runs the [specification](test_support::etcd::spec) on the members' transactions in log order, and the [`checkers`] compare every
 //! response with the states that it had during the call.
 #![expect(clippy::disallowed_methods, reason = "std and tokio follow the simulated clock here")]
 
@@ -30,10 +30,7 @@ mod profile;
 mod program;
 mod property;
 mod report;
-mod requests;
-mod spec;
 mod store;
-mod text;
 
 const DURATION: Duration = Duration::from_secs(15);
 /// The simulator injects faults in the first two thirds of a run. The audit has the rest and the overtime, and
@@ -45,8 +42,11 @@ const AUDITOR: &str = "auditor";
 #[test]
 fn server_properties() {
     front::preload();
-    let knobs =
-        [lessor_etcd::knobs::ALL, lessor_etcd::knobs::refusing::ALL, lessor_server::knobs::ALL];
+    let knobs = [
+        lessor_etcd::internal::knobs::ALL,
+        lessor_etcd::internal::knobs::refusing::ALL,
+        lessor_server::internal::knobs::ALL,
+    ];
     let mut simulation = Simulation::new(State::new)
         .servers_with_state(with_tables, program::open)
         // The knobs are listed twice, so that a seed lowers over half of them. Many matter only in combination.

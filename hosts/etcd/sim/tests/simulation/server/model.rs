@@ -6,20 +6,20 @@ use std::time::Instant;
 
 use futures_util::FutureExt as _;
 use lessor::{Change, LogIndex, MemberId, Transaction, Write};
+use lessor_etcd::internal::store::Command;
+use lessor_etcd::internal::store::command::Kind;
 use lessor_etcd::proto::etcdserverpb::MemberListRequest;
-use lessor_etcd::proto::store::Command;
-use lessor_etcd::proto::store::command::Kind;
 use lessor_etcd::{Error, Node, Replica};
-use lessor_etcd_sim::describe;
-use lessor_sim::server::{Machine, Note, NoteKind};
+use lessor_etcd_sim::internal::describe;
+use lessor_sim::internal::server::{Machine, Note, NoteKind};
 use prost::Message as _;
+use test_support::etcd::spec::{KeySpace, RESERVED_LEASE};
 
 use crate::server::checkers::compactor;
 use crate::server::profile::Profile;
 use crate::server::program::Server;
 use crate::server::property::Property::{Agreement, Membership, Refusal, Tenure};
 use crate::server::property::{Violation, violated};
-use crate::server::spec::{KeySpace, RESERVED_LEASE};
 
 pub(crate) struct Model {
     /// The state at each position. It includes every change that any member has begun to commit.

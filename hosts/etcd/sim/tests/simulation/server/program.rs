@@ -10,8 +10,8 @@ use lessor::backend::Backend;
 use lessor::driver::Handle;
 use lessor_etcd::proto::etcdserverpb;
 use lessor_etcd::{Node, Settings};
-use lessor_server::embedded::{self, Load, Member, Options, Started, no_connections};
-use lessor_sim::server::{Machine, MachineProgram, ServerSeat};
+use lessor_server::internal::embedded::{self, Load, Member, Options, Started, no_connections};
+use lessor_sim::internal::server::{Machine, MachineProgram, ServerSeat};
 
 use crate::server::model::Model;
 use crate::server::profile::{Profile, Retention, pick};

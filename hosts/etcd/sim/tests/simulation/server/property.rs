@@ -1,6 +1,6 @@
 //! What is checked. docs/reference/properties.md describes each property.
 
-use lessor_sim::server::{KeyRange, Note, NoteKind};
+use lessor_sim::internal::server::{KeyRange, Note, NoteKind};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Property {
@@ -96,7 +96,7 @@ impl Violation {
     }
 
     pub(crate) fn to_note(&self) -> Note {
-        let text = super::text::shorten(&self.message);
+        let text = test_support::etcd::text::shorten(&self.message);
         Note { keys: self.keys.clone(), ..Note::new(NoteKind::Error, text) }
     }
 }

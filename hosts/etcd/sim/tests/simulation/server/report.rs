@@ -1,7 +1,7 @@
 //! What a failure of the model shows.
 
+use lessor_etcd::internal::store::command::Kind;
 use lessor_etcd::proto::etcdserverpb::{PutRequest, RangeRequest};
-use lessor_etcd::proto::store::command::Kind;
 
 use super::client::Client;
 use super::connection::Connection;

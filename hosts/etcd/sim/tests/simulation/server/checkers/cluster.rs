@@ -2,12 +2,12 @@
 
 use lessor_etcd::Error;
 use lessor_etcd::proto::etcdserverpb::{Member, MemberListResponse, ResponseHeader};
+use test_support::etcd::spec::KeySpace;
 
 use super::Call;
 use crate::server::model::{Known, Model, sample};
 use crate::server::property::Property::Membership;
 use crate::server::property::{Violation, violated};
-use crate::server::spec::KeySpace;
 
 /// A response header names its member and its cluster, and a term that never falls.
 pub(crate) fn header(

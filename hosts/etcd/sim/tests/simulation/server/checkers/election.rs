@@ -3,12 +3,12 @@
 use lessor_etcd::Error;
 use lessor_etcd::proto::mvccpb::KeyValue;
 use lessor_etcd::proto::v3electionpb::{CampaignRequest, LeaderKey, LeaderResponse};
+use test_support::etcd::spec::{self, KeySpace, LEASE_BYTES, VERSION_BYTES};
 
 use super::Call;
 use crate::server::model::{Model, sample};
 use crate::server::property::Property::{Exclusion, Leader};
 use crate::server::property::{Violation, violated};
-use crate::server::spec::{self, KeySpace, LEASE_BYTES, VERSION_BYTES};
 
 /// Returns the queue key that etcd's Go client uses for this name and lease.
 pub(crate) fn key(name: &[u8], lease: i64) -> Vec<u8> {
@@ -203,7 +203,8 @@ fn canary_wrong_holders() {
 
 #[test]
 fn canary_wrong_value_of_a_lock() {
-    use lessor_etcd::proto::{etcdserverpb::PutRequest, store::command::Kind};
+    use lessor_etcd::internal::store::command::Kind;
+    use lessor_etcd::proto::etcdserverpb::PutRequest;
     let lock_after = |values: &[&str]| {
         let mut model = sample();
         model.proclaimed.insert("sent".into());

@@ -2,17 +2,17 @@
 
 use lessor::LogIndex;
 use lessor_etcd::Error;
-use lessor_etcd::knobs::refusing::{READ_BYTES, WRITE_BYTES};
+use lessor_etcd::internal::knobs::refusing::{READ_BYTES, WRITE_BYTES};
+use lessor_etcd::internal::store::command::Kind;
 use lessor_etcd::proto::etcdserverpb::request_op::Request;
 use lessor_etcd::proto::etcdserverpb::response_op::Response;
 use lessor_etcd::proto::etcdserverpb::{RangeRequest, RangeResponse, TxnRequest, TxnResponse};
-use lessor_etcd::proto::store::command::Kind;
+use test_support::etcd::spec::{self, KeySpace};
 
 use super::Call;
 use crate::server::model::{Model, sample, sample_write};
 use crate::server::property::Property::{KeyLifetime, Linearizable, Monotonic, Quota, Validation};
 use crate::server::property::{Violation, violated};
-use crate::server::spec::{self, KeySpace};
 
 /// The header of a response has only its revision.
 pub(crate) type Outcome = Result<TxnResponse, Error>;

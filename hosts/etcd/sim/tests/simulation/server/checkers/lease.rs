@@ -3,17 +3,17 @@
 use std::cmp::Ordering;
 
 use lessor_etcd::Error;
-use lessor_etcd::knobs::ENDED_LEASES;
+use lessor_etcd::internal::knobs::ENDED_LEASES;
 use lessor_etcd::proto::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveResponse, LeaseLeasesResponse,
     LeaseRevokeResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
+use test_support::etcd::spec::{self, KeySpace, LEASE_BYTES, RESERVED_LEASE};
 
 use super::Call;
 use crate::server::model::{Model, sample};
 use crate::server::property::Property::{Leases, Quota};
 use crate::server::property::{Violation, violated};
-use crate::server::spec::{self, KeySpace, LEASE_BYTES, RESERVED_LEASE};
 
 const MIN_TTL: i64 = 2;
 pub(crate) const MAX_TTL: i64 = 9_000_000_000;

@@ -4,12 +4,12 @@ use lessor_etcd::Error;
 use lessor_etcd::proto::etcdserverpb::{
     AlarmMember, AlarmResponse, AlarmType, HashKvResponse, StatusResponse,
 };
+use test_support::etcd::spec::{KeySpace, LEASE_BYTES};
 
 use super::{Call, cluster};
 use crate::server::model::{Model, sample};
 use crate::server::property::Property::{Agreement, Monitoring, Quota};
 use crate::server::property::{Violation, violated};
-use crate::server::spec::{KeySpace, LEASE_BYTES};
 
 pub(crate) const VERSION: &str = "3.5.16";
 

@@ -1,11 +1,12 @@
 //! `/metrics`, under the names that etcd's dashboards use.
 
+use test_support::etcd::spec::{KeySpace, RESERVED_LEASE};
+
 use super::Call;
 use super::maintenance::{VERSION, may_be_full};
 use crate::server::model::{Model, sample};
 use crate::server::property::Property::Monitoring;
 use crate::server::property::{Violation, violated};
-use crate::server::spec::{KeySpace, RESERVED_LEASE};
 
 /// The gRPC status codes, as Go spells them.
 const CODES: &str = "OK Canceled Unknown InvalidArgument DeadlineExceeded NotFound AlreadyExists PermissionDenied \

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use lessor_etcd::{Error, Settings};
+use test_support::etcd::spec::KeySpace;
 
 use crate::server::model::{Model, sample};
 use crate::server::property::Property::Availability;
 use crate::server::property::{Violation, violated};
-use crate::server::spec::KeySpace;
 
 pub(crate) mod cluster;
 pub(crate) mod compactor;

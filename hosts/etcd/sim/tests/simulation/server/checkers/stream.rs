@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use lessor_etcd::Settings;
-use lessor_etcd::knobs::refusing::STREAM_BYTES;
+use lessor_etcd::internal::knobs::refusing::STREAM_BYTES;
 use lessor_etcd::proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
+use test_support::etcd::spec::{self, contains};
 
 use super::watch::WatchChecker;
 use crate::server::model::{Model, sample};
 use crate::server::property::Property::{Monotonic, Stream};
 use crate::server::property::{Violation, violated};
-use crate::server::spec::{self, contains};
 
 /// The watch ID of a response that is for no single watch.
 pub(crate) const ALL: i64 = -1;

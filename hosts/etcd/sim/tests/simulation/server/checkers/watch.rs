@@ -3,16 +3,16 @@
 use std::borrow::Borrow;
 use std::collections::BTreeSet;
 
-use lessor_etcd::knobs::{ERASED_KEY_BYTES, ERASED_SPANS};
+use lessor_etcd::internal::knobs::{ERASED_KEY_BYTES, ERASED_SPANS};
 use lessor_etcd::proto::etcdserverpb::{ResponseHeader, WatchCreateRequest, WatchResponse};
 use lessor_etcd::proto::mvccpb::{Event, KeyValue};
+use test_support::etcd::spec::{contains, kv};
 
 use crate::server::model::{Model, sample};
 use crate::server::property::Property::{
     Atomic, Bookmarkable, Filter, IsCreate, Ordered, PrevKv, Reliable, Resumable, Unique,
 };
 use crate::server::property::{Violation, violated};
-use crate::server::spec::{contains, kv};
 
 pub(crate) struct WatchChecker {
     /// The request's start revision is where a client resumes: after the last event or progress notification.

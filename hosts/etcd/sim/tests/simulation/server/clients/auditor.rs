@@ -13,7 +13,8 @@ use lessor_etcd::proto::etcdserverpb::{
     DeleteRangeRequest, Member, PutRequest, RangeRequest, WatchCreateRequest, WatchRequest,
     WatchResponse,
 };
-use lessor_server::knobs::COMPACTION_MILLIS;
+use lessor_server::internal::knobs::COMPACTION_MILLIS;
+use test_support::etcd::spec::RESERVED_LEASE;
 
 use super::observer::Observer;
 use super::watcher::WatchStream;
@@ -26,7 +27,6 @@ use crate::server::client::Client;
 use crate::server::connection::Connection;
 use crate::server::profile::Retention;
 use crate::server::program::{CLIENT_PORT, url};
-use crate::server::spec::RESERVED_LEASE;
 
 pub(crate) async fn run(client: &Client) {
     client.process.sleep(client.until_audit()).await;

@@ -1,6 +1,7 @@
 //! Each unary RPC with its check. Each method returns `None` unless its RPC succeeds.
 
 use lessor_etcd::Error;
+use lessor_etcd::internal::store::command::Kind;
 use lessor_etcd::proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use lessor_etcd::proto::etcdserverpb::request_op::Request;
 use lessor_etcd::proto::etcdserverpb::response_op::Response;
@@ -9,11 +10,11 @@ use lessor_etcd::proto::etcdserverpb::{
     LeaseLeasesRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest, PutRequest, RangeRequest,
     ResponseHeader, ResponseOp, TxnRequest, TxnResponse,
 };
-use lessor_etcd::proto::store::command::Kind;
 use lessor_etcd::proto::v3electionpb::{
     CampaignRequest, LeaderKey, LeaderRequest, ProclaimRequest, ResignRequest,
 };
 use lessor_etcd::proto::v3lockpb::{LockRequest, UnlockRequest};
+use test_support::etcd::spec;
 
 use crate::server::checkers::election::{self, Acquired};
 use crate::server::checkers::kv::{self, Outcome};
@@ -21,7 +22,6 @@ use crate::server::checkers::lease;
 use crate::server::connection::Connection;
 use crate::server::model::Permit;
 use crate::server::property::Property::Validation;
-use crate::server::spec;
 
 impl Connection<'_> {
     pub(super) async fn range(&self, request: RangeRequest) -> Option<()> {

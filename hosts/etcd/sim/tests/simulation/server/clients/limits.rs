@@ -14,7 +14,7 @@ use lessor_etcd::proto::etcdserverpb::watch_request::RequestUnion;
 use lessor_etcd::proto::etcdserverpb::{
     DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest, WatchCreateRequest, WatchRequest,
 };
-use lessor_server::knobs::{
+use lessor_server::internal::knobs::{
     MAX_ADMIN_CALLS, MAX_CALLS, MAX_RECEIVED_BYTES, MAX_TOTAL_UNSENT_BYTES, MAX_UNSENT_BYTES,
     STALL_MILLIS,
 };

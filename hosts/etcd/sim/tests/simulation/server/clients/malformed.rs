@@ -3,7 +3,7 @@
 use futures_util::stream;
 use http::Request;
 use lessor_etcd::Error;
-use lessor_server::knobs::{MAX_STREAMED_BYTES, MESSAGE_OVERHEAD_BYTES};
+use lessor_server::internal::knobs::{MAX_STREAMED_BYTES, MESSAGE_OVERHEAD_BYTES};
 use serde_json::Value;
 use tonic::{Code, Status};
 

@@ -9,13 +9,13 @@ use futures_util::future::BoxFuture;
 use lessor::driver::{CallError, Handle};
 use lessor::{HostCommand, LeaseId, LeaseOrder, RequestId, Ttl};
 use lessor_raft::ClientConfig;
-use lessor_raft::machine::{Callback, FileSystem, Listener, Platform, Stream, start_client};
+use lessor_raft::internal::{Callback, FileSystem, Listener, Platform, Stream, start_client};
+use test_support::etcd::spec::{ITEM_BYTES, KeySpace, LEASE_BYTES, RESERVED_LEASE};
 
 use crate::server::client::Client;
 use crate::server::connection::Connection;
 use crate::server::program::NATIVE_PORT;
 use crate::server::property::Property::{Native, Quota};
-use crate::server::spec::{ITEM_BYTES, KeySpace, LEASE_BYTES, RESERVED_LEASE};
 
 /// The default of `--initial-cluster-token`.
 const GROUP: &str = "leases";

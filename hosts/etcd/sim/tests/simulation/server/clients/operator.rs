@@ -12,6 +12,7 @@ use lessor_etcd::proto::etcdserverpb::{
 use lessor_etcd::proto::health::HealthCheckRequest;
 use lessor_etcd::proto::health::health_check_response::ServingStatus;
 use prost::Message;
+use test_support::etcd::requests;
 use tonic::{Code, Status};
 
 use crate::server::checkers::{self, cluster};
@@ -19,7 +20,6 @@ use crate::server::client::Client;
 use crate::server::connection::Connection;
 use crate::server::front::{Method, error_of};
 use crate::server::property::Property::{Membership, Monitoring, Validation};
-use crate::server::requests;
 
 const UNKNOWN_MEMBER: u64 = 99;
 

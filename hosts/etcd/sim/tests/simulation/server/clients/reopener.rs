@@ -3,9 +3,9 @@
 use futures_util::{StreamExt as _, stream};
 use lessor::backend::Backend as _;
 use lessor::driver::Handle;
-use lessor::driver::proxy::{Proxy, ProxyCall};
+use lessor::internal::proxy::{Proxy, ProxyCall};
 use lessor::{LeaseId, LogIndex, Response, Ttl};
-use lessor_etcd::knobs::refusing::READ_BYTES;
+use lessor_etcd::internal::knobs::refusing::READ_BYTES;
 use lessor_etcd::proto::etcdserverpb::request_op::Request;
 use lessor_etcd::proto::etcdserverpb::watch_request::RequestUnion;
 use lessor_etcd::proto::etcdserverpb::{
@@ -14,13 +14,13 @@ use lessor_etcd::proto::etcdserverpb::{
 };
 use lessor_etcd::proto::mvccpb::KeyValue;
 use lessor_etcd::{KeyStore, Node, Replica, Settings, with_tables};
+use test_support::etcd::spec::{self, KeySpace, RESERVED_LEASE};
 
 use crate::server::checkers::maintenance;
 use crate::server::checkers::stream::ALL;
 use crate::server::client::Client;
 use crate::server::property::Property::Durable;
 use crate::server::property::Violation;
-use crate::server::spec::{self, KeySpace, RESERVED_LEASE};
 
 pub(super) async fn run(client: &Client) {
     client

@@ -9,15 +9,16 @@ use lessor_etcd::proto::etcdserverpb::watch_request::RequestUnion;
 use lessor_etcd::proto::etcdserverpb::{
     WatchCancelRequest, WatchProgressRequest, WatchRequest, WatchResponse,
 };
+use test_support::etcd::requests;
 use tokio::sync::mpsc;
 
 use crate::server::api::Responses;
+use crate::server::checkers;
 use crate::server::checkers::stream::{Sent, StreamChecker};
 use crate::server::checkers::watch::WatchChecker;
 use crate::server::client::Client;
 use crate::server::connection::Connection;
 use crate::server::property::Property::Availability;
-use crate::server::{checkers, requests};
 
 pub(super) async fn run(client: &Client) {
     client.set_pending(client.name(), Some("its events"));

@@ -2,11 +2,11 @@
 
 use futures_util::future::join;
 use lessor_etcd::proto::etcdserverpb::RangeRequest;
+use test_support::etcd::requests;
 
 use crate::server::checkers::lease::MAX_TTL;
 use crate::server::client::Client;
 use crate::server::connection::Connection;
-use crate::server::requests;
 
 pub(super) async fn run(client: &Client) {
     client.repeat_until_audit(async || session(client).await).await;

@@ -11,8 +11,8 @@ use futures_util::stream::{self, BoxStream, LocalBoxStream};
 use futures_util::{Stream, StreamExt as _, TryFutureExt as _, TryStreamExt as _};
 use http::Request;
 use http::request::Builder;
-use lessor_server::knobs::MESSAGE_OVERHEAD_BYTES;
-use lessor_sim::server::Observation;
+use lessor_server::internal::knobs::MESSAGE_OVERHEAD_BYTES;
+use lessor_sim::internal::server::Observation;
 use prost::Message;
 use prost_reflect::{DescriptorPool, DynamicMessage, MethodDescriptor};
 use tokio::time::Instant;
@@ -31,7 +31,7 @@ static SCHEMA: LazyLock<DescriptorPool> =
 /// the first run differ from later ones.
 pub(crate) fn preload() {
     LazyLock::force(&SCHEMA);
-    lessor_server::embedded::Options::preload();
+    lessor_server::internal::embedded::Options::preload();
 }
 
 /// A method's gRPC path, and its paths in the JSON gateway.

@@ -4,8 +4,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use lessor::MemberId;
-use lessor_etcd_sim::rpc::Rpc;
-use lessor_sim::server::{Note, NoteKind, Observation};
+use lessor_etcd_sim::internal::rpc::Rpc;
+use lessor_sim::internal::server::{Note, NoteKind, Observation};
 use tonic::Status;
 
 use super::Method;

@@ -1,7 +1,7 @@
 //! The codes and texts by which etcd's clients tell errors apart.
 
 use lessor_etcd::Error;
-use lessor_server::knobs::{
+use lessor_server::internal::knobs::{
     MAX_ADMIN_CALLS, MAX_CALLS, MAX_RECEIVED_BYTES, MAX_TOTAL_UNSENT_BYTES, MAX_UNSENT_BYTES,
 };
 use prost_reflect::MethodDescriptor;

@@ -1,37 +1,36 @@
-//! etcd's messages as text, by key, lease and revision. The key space's fuzzer shares this file, so it must not use the
-//! simulator.
+//! etcd's messages as text, by key, lease and revision, for the traces of the simulator and the
+//! failures of the fuzzer.
 
-use lessor_etcd::proto::etcdserverpb::compare::TargetUnion;
-use lessor_etcd::proto::etcdserverpb::request_op::Request as Operation;
-use lessor_etcd::proto::etcdserverpb::watch_request::RequestUnion;
-use lessor_etcd::proto::etcdserverpb::{
+use prost::Message;
+
+use crate::proto::etcdserverpb::compare::TargetUnion;
+use crate::proto::etcdserverpb::request_op::Request as Operation;
+use crate::proto::etcdserverpb::watch_request::RequestUnion;
+use crate::proto::etcdserverpb::{
     CompactionRequest, Compare, DeleteRangeRequest, DeleteRangeResponse, LeaseGrantRequest,
     LeaseGrantResponse, LeaseKeepAliveResponse, LeaseRevokeRequest, LeaseRevokeResponse,
     PutRequest, RangeRequest, RangeResponse, RequestOp, ResponseHeader, TxnRequest, TxnResponse,
     WatchRequest, WatchResponse,
 };
-use lessor_etcd::proto::mvccpb::Event;
-use lessor_etcd::proto::mvccpb::event::EventType;
-use lessor_etcd::proto::v3electionpb::{
-    CampaignResponse, LeaderRequest, LeaderResponse, ResignRequest,
-};
-use lessor_etcd::proto::v3lockpb::{LockRequest, UnlockRequest};
-use prost::Message;
+use crate::proto::mvccpb::Event;
+use crate::proto::mvccpb::event::EventType;
+use crate::proto::v3electionpb::{CampaignResponse, LeaderRequest, LeaderResponse, ResignRequest};
+use crate::proto::v3lockpb::{LockRequest, UnlockRequest};
 
 /// What a request is about.
 #[derive(Default)]
-pub(crate) struct Subject {
-    pub(crate) text: String,
+pub struct Subject {
+    pub text: String,
     /// The name of the lock or election, for a `Lock` or `Campaign` request.
-    pub(crate) name: Vec<u8>,
-    pub(crate) may_write: bool,
+    pub name: Vec<u8>,
+    pub may_write: bool,
     /// The start and the end of each range.
-    pub(crate) keys: Vec<(Vec<u8>, Vec<u8>)>,
-    pub(crate) leases: Vec<i64>,
+    pub keys: Vec<(Vec<u8>, Vec<u8>)>,
+    pub leases: Vec<i64>,
 }
 
 /// Describes an encoded request. Messages whose first fields are the same share a decoder.
-pub(crate) fn request(method: &str, message: &[u8]) -> Subject {
+pub fn request(method: &str, message: &[u8]) -> Subject {
     let mut subject = Subject::default();
     let (text, may_write) = match method {
         "Range" => (subject.range(&decode(message)), false),
@@ -134,7 +133,7 @@ impl Subject {
 }
 
 /// Describes an encoded response.
-pub(crate) fn response(method: &str, message: &[u8]) -> String {
+pub fn response(method: &str, message: &[u8]) -> String {
     let revision = format!("revision {}", header(message).revision);
     match method {
         "Range" => {
@@ -167,7 +166,7 @@ pub(crate) fn response(method: &str, message: &[u8]) -> String {
 }
 
 /// The revision at which an encoded response grants a lock or a leadership, if it does.
-pub(crate) fn token(method: &str, message: &[u8]) -> Option<i64> {
+pub fn token(method: &str, message: &[u8]) -> Option<i64> {
     match method {
         "Lock" => Some(header(message).revision),
         "Campaign" => decode::<CampaignResponse>(message).leader.map(|leader| leader.rev),
@@ -176,16 +175,16 @@ pub(crate) fn token(method: &str, message: &[u8]) -> Option<i64> {
 }
 
 /// Every response begins with its header.
-pub(crate) fn header(message: &[u8]) -> ResponseHeader {
+pub fn header(message: &[u8]) -> ResponseHeader {
     decode::<LeaseRevokeResponse>(message).header.unwrap_or_default()
 }
 
-pub(crate) fn decode<T: Message + Default>(message: &[u8]) -> T {
+pub fn decode<T: Message + Default>(message: &[u8]) -> T {
     T::decode(message).unwrap_or_default()
 }
 
 /// Formats a key. The middle of a long key is left out, since keys often differ only at their end.
-pub(crate) fn key(key: &[u8]) -> String {
+pub fn key(key: &[u8]) -> String {
     const START: usize = 20;
     const END: usize = 40;
     if key.len() <= START + END {
@@ -194,7 +193,7 @@ pub(crate) fn key(key: &[u8]) -> String {
     format!("{}…{}", key[..START].escape_ascii(), key[key.len() - END..].escape_ascii())
 }
 
-pub(crate) fn keys(start: &[u8], end: &[u8]) -> String {
+pub fn keys(start: &[u8], end: &[u8]) -> String {
     match (start.split_last(), end.split_last()) {
         (_, None) => key(start),
         (Some((last, rest)), Some((next, other)))
@@ -206,12 +205,12 @@ pub(crate) fn keys(start: &[u8], end: &[u8]) -> String {
     }
 }
 
-pub(super) fn with_lease(lease: i64) -> String {
+pub fn with_lease(lease: i64) -> String {
     if lease == 0 { String::new() } else { format!(" with lease {lease}") }
 }
 
 /// Lists up to three items, and says how many more there are.
-pub(super) fn list(all: impl ExactSizeIterator<Item = String>, empty: &str) -> String {
+pub fn list(all: impl ExactSizeIterator<Item = String>, empty: &str) -> String {
     let count = all.len();
     let shown = Vec::from_iter(all.take(3)).join(", ");
     match count {
@@ -235,7 +234,7 @@ fn comparison(compare: &Compare) -> String {
     format!("{target}({}) {} {value}", key(&compare.key), sign.unwrap_or(&"?"))
 }
 
-pub(super) fn verb(event: &Event) -> &'static str {
+pub fn verb(event: &Event) -> &'static str {
     if event.r#type() == EventType::Put { "put" } else { "delete" }
 }
 

@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::collections::{BTreeSet, VecDeque};
 
 use lessor_etcd::Error;
-use lessor_etcd::knobs::refusing::SPARE_VISITS;
+use lessor_etcd::internal::knobs::refusing::SPARE_VISITS;
 use lessor_etcd::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use lessor_etcd::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use lessor_etcd::proto::etcdserverpb::request_op::Request;

@@ -4,45 +4,44 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use lessor_etcd::Error;
-use lessor_etcd::knobs::refusing::WRITE_BYTES;
+use lessor_etcd::internal::knobs::refusing::WRITE_BYTES;
+use lessor_etcd::internal::store::command::Kind;
 use lessor_etcd::proto::etcdserverpb::request_op::Request;
 use lessor_etcd::proto::etcdserverpb::{Member, ResponseHeader, TxnRequest, TxnResponse};
 use lessor_etcd::proto::mvccpb::{Event, KeyValue};
-use lessor_etcd::proto::store::command::Kind;
 
 use self::txn::Run;
-pub(crate) use self::validation::defects;
+pub use self::validation::defects;
 
 mod txn;
 mod validation;
 
 /// The ID of the lease that nodes use for read indexes. It is hidden from clients.
-pub(crate) const RESERVED_LEASE: i64 =
-    lessor::RequestId(u64::from_be_bytes(*b"readindx")).lease().get();
+pub const RESERVED_LEASE: i64 = lessor::RequestId(u64::from_be_bytes(*b"readindx")).lease().get();
 /// The quota overhead in bytes of a version (besides its key and value), a lease, and an item (besides its key).
-pub(crate) const VERSION_BYTES: u64 = 256;
-pub(crate) const LEASE_BYTES: u64 = 128;
-pub(crate) const ITEM_BYTES: u64 = 128;
+pub const VERSION_BYTES: u64 = 256;
+pub const LEASE_BYTES: u64 = 128;
+pub const ITEM_BYTES: u64 = 128;
 
 #[derive(Clone)]
-pub(crate) struct KeySpace {
+pub struct KeySpace {
     /// Every revision from 1 on, including those that are compacted.
     revisions: Vec<Arc<Revision>>,
-    pub(crate) compacted: i64,
+    pub compacted: i64,
     /// The last compaction that a client has asked for.
-    pub(crate) compacted_on_request: i64,
+    pub compacted_on_request: i64,
     /// The TTL in seconds of each lease.
-    pub(crate) leases: BTreeMap<i64, i64>,
+    pub leases: BTreeMap<i64, i64>,
     /// How many leases have been granted to clients.
-    pub(crate) grants: u64,
+    pub grants: u64,
     /// The items that native clients have attached.
-    pub(crate) items: BTreeSet<Vec<u8>>,
-    pub(crate) cluster_id: u64,
-    pub(crate) members: BTreeMap<u64, Member>,
+    pub items: BTreeSet<Vec<u8>>,
+    pub cluster_id: u64,
+    pub members: BTreeMap<u64, Member>,
     /// How many writes the quota has refused.
-    pub(crate) refusals: u32,
+    pub refusals: u32,
     /// The live bytes at the last refusal, unless a write has increased them since.
-    pub(crate) refused_at: Option<u64>,
+    pub refused_at: Option<u64>,
 }
 
 #[derive(Clone, Default)]
@@ -71,77 +70,77 @@ impl Default for KeySpace {
 }
 
 impl KeySpace {
-    pub(crate) fn revision(&self) -> i64 {
+    pub fn revision(&self) -> i64 {
         self.revisions.len().try_into().unwrap()
     }
 
-    pub(crate) fn keys(&self) -> impl Iterator<Item = &KeyValue> {
+    pub fn keys(&self) -> impl Iterator<Item = &KeyValue> {
         self.keys_at(self.revision())
     }
 
-    pub(crate) fn keys_at(&self, revision: i64) -> impl Iterator<Item = &KeyValue> {
+    pub fn keys_at(&self, revision: i64) -> impl Iterator<Item = &KeyValue> {
         self.since(revision).iter().take(1).flat_map(|it| it.keys.values())
     }
 
-    pub(crate) fn get(&self, key: &[u8]) -> Option<&KeyValue> {
+    pub fn get(&self, key: &[u8]) -> Option<&KeyValue> {
         self.last().keys.get(key)
     }
 
     /// The events from a revision on, all with their previous value.
-    pub(crate) fn events(&self, revision: i64) -> impl Iterator<Item = &Event> {
+    pub fn events(&self, revision: i64) -> impl Iterator<Item = &Event> {
         self.since(revision).iter().flat_map(|it| &it.events)
     }
 
     /// The last values of the keys that were deleted from a revision on.
-    pub(crate) fn deleted(&self, revision: i64) -> impl Iterator<Item = &KeyValue> {
+    pub fn deleted(&self, revision: i64) -> impl Iterator<Item = &KeyValue> {
         let deletions = self.events(revision).filter(|event| kv(event).version == 0);
         deletions.filter_map(|event| event.prev_kv.as_ref())
     }
 
     /// The oldest key of a lock or election.
-    pub(crate) fn leader_at(&self, revision: i64, name: &[u8]) -> Option<&KeyValue> {
+    pub fn leader_at(&self, revision: i64, name: &[u8]) -> Option<&KeyValue> {
         let prefix = [name, b"/"].concat();
         let queue = self.keys_at(revision).filter(|kv| kv.key.starts_with(&prefix));
         queue.min_by_key(|kv| kv.create_revision)
     }
 
-    pub(crate) fn live_bytes(&self) -> u64 {
+    pub fn live_bytes(&self) -> u64 {
         let items: u64 = self.items.iter().map(|item| item.len() as u64 + ITEM_BYTES).sum();
         self.keys().map(bytes).sum::<u64>() + items + self.leases.len() as u64 * LEASE_BYTES
     }
 
-    pub(crate) fn history_bytes(&self) -> u64 {
+    pub fn history_bytes(&self) -> u64 {
         self.retained().map(bytes).sum::<u64>() - self.keys().map(bytes).sum::<u64>()
     }
 
-    pub(crate) fn has_room(&self, bytes: u64, quota: u64) -> bool {
+    pub fn has_room(&self, bytes: u64, quota: u64) -> bool {
         self.live_bytes() + bytes <= live_limit(quota)
     }
 
     /// The number of bytes that still fit in the quota.
-    pub(crate) fn room(&self, quota: u64) -> u64 {
+    pub fn room(&self, quota: u64) -> u64 {
         live_limit(quota).saturating_sub(self.live_bytes())
     }
 
     /// Whether KV requests cannot tell the two apart, given that they have the same past.
-    pub(crate) fn reads_like(&self, other: &Self) -> bool {
+    pub fn reads_like(&self, other: &Self) -> bool {
         (self.revision(), self.compacted) == (other.revision(), other.compacted)
             && self.last().events == other.last().events
     }
 
-    pub(crate) fn revoke(&mut self, lease: i64) {
+    pub fn revoke(&mut self, lease: i64) {
         self.leases.remove(&lease);
         let mut run = Run::new(self, 0);
         run.delete(|kv| kv.lease == lease);
         self.push(run.into_revision());
     }
 
-    pub(crate) fn read(&self, txn: &TxnRequest, bytes: usize) -> Result<TxnResponse, Error> {
+    pub fn read(&self, txn: &TxnRequest, bytes: usize) -> Result<TxnResponse, Error> {
         Run::new(self, bytes).txn(txn)
     }
 
     /// The header of the response has only its revision.
-    pub(crate) fn execute(&mut self, command: &Kind, quota: u64) -> Result<TxnResponse, Error> {
+    pub fn execute(&mut self, command: &Kind, quota: u64) -> Result<TxnResponse, Error> {
         match command {
             Kind::Txn(txn) => return self.write(txn, quota),
             Kind::Put(put) if !self.accepts(put.lease) => return Err(Error::LeaseNotFound),
@@ -235,15 +234,15 @@ fn live_limit(quota: u64) -> u64 {
     quota - quota / 16
 }
 
-pub(crate) fn contains(start: &[u8], end: &[u8], key: &[u8]) -> bool {
+pub fn contains(start: &[u8], end: &[u8], key: &[u8]) -> bool {
     if end.is_empty() { key == start } else { start <= key && (end == [0] || key < end) }
 }
 
-pub(crate) fn kv(event: &Event) -> &KeyValue {
+pub fn kv(event: &Event) -> &KeyValue {
     event.kv.as_ref().unwrap()
 }
 
-pub(crate) fn header(revision: i64) -> Option<ResponseHeader> {
+pub fn header(revision: i64) -> Option<ResponseHeader> {
     Some(ResponseHeader { revision, ..ResponseHeader::default() })
 }
 

@@ -1,8 +1,8 @@
 //! Shortens the `Debug` text of etcd's messages. It leaves out wrappers and the fields that have their default, which are
-//! most of a message, and shows keys and values as strings. The key space's fuzzer shares this file.
+//! most of a message, and shows keys and values as strings.
 
 /// Rewrites each value in a sentence that has `Debug` text.
-pub(crate) fn shorten(sentence: &str) -> String {
+pub fn shorten(sentence: &str) -> String {
     let mut parser = Parser(sentence);
     let mut text = String::new();
     while let Some(next) = parser.0.chars().next() {

@@ -1,7 +1,9 @@
-//! A host of `Lessor` with a standby, and the mistakes that it can make. The simulator's tests run it too.
+//! A host of `Lessor` with a standby, and the mistakes that it can make. The tests of `lessor-test`
+//! and of the simulator run it.
 //!
 //! The process that holds the lock of a file is the primary. It saves its whole state, shortly after a change, and
 //! responds through channels.
+#![expect(missing_docs, reason = "only tests use it")]
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -16,61 +18,61 @@ use lessor::{
 };
 use lessor_test::{Call, Guarantees, Host, HostError, RequestKind, Restore};
 
-pub(crate) const CORRECT: u8 = 0;
+pub const CORRECT: u8 = 0;
 /// It renames the new state, but does not sync the directory.
-pub(crate) const NO_DIRECTORY_SYNC: u8 = 1;
+pub const NO_DIRECTORY_SYNC: u8 = 1;
 /// It renames the new state without syncing it.
-pub(crate) const NO_FILE_SYNC: u8 = 2;
+pub const NO_FILE_SYNC: u8 = 2;
 /// The standby takes over with the state that it read at its start.
-pub(crate) const STALE_TAKEOVER: u8 = 3;
+pub const STALE_TAKEOVER: u8 = 3;
 /// A demoted primary gives up the lock, but goes on serving.
-pub(crate) const SERVES_UNLOCKED: u8 = 4;
+pub const SERVES_UNLOCKED: u8 = 4;
 /// A claim that changes nothing gets a token that is not saved.
-pub(crate) const UNSAVED_TOKEN: u8 = 5;
+pub const UNSAVED_TOKEN: u8 = 5;
 /// Generated IDs come from a counter in memory.
-pub(crate) const VOLATILE_IDS: u8 = 6;
+pub const VOLATILE_IDS: u8 = 6;
 /// A read is answered at once, although it shows changes that are not saved.
-pub(crate) const DIRTY_READ: u8 = 7;
+pub const DIRTY_READ: u8 = 7;
 /// A renew does not save that it has cleared the lease's checkpoint.
-pub(crate) const UNSAVED_RENEW: u8 = 8;
+pub const UNSAVED_RENEW: u8 = 8;
 /// A new primary serves a state that its killed predecessor had yet to sync.
-pub(crate) const UNSYNCED_TAKEOVER: u8 = 9;
+pub const UNSYNCED_TAKEOVER: u8 = 9;
 /// An expiry is saved only with the next change.
-pub(crate) const UNSAVED_EXPIRY: u8 = 10;
+pub const UNSAVED_EXPIRY: u8 = 10;
 /// The responses enter their channels just before the save.
-pub(crate) const EARLY_RESPONSE: u8 = 11;
+pub const EARLY_RESPONSE: u8 = 11;
 /// It handles the timer only while no request waits.
-pub(crate) const STARVED_TIMER: u8 = 12;
+pub const STARVED_TIMER: u8 = 12;
 /// It saves nothing.
-pub(crate) const NO_STORAGE: u8 = 13;
+pub const NO_STORAGE: u8 = 13;
 /// It takes no lock, so both processes are primaries.
-pub(crate) const NO_LOCK: u8 = 14;
+pub const NO_LOCK: u8 = 14;
 /// It saves deadlines, and compares them with the clock of a later process.
-pub(crate) const STORED_DEADLINE: u8 = 15;
+pub const STORED_DEADLINE: u8 = 15;
 /// The items of an ended lease go only in a second save.
-pub(crate) const SECOND_TRANSACTION: u8 = 16;
+pub const SECOND_TRANSACTION: u8 = 16;
 /// It judges a renew by when it handles it, and not by its arrival.
-pub(crate) const LATE_RENEWS: u8 = 17;
+pub const LATE_RENEWS: u8 = 17;
 /// It restarts the leases with a time that it has read before it had the lock.
-pub(crate) const STALE_TIME: u8 = 18;
+pub const STALE_TIME: u8 = 18;
 /// A timer that is armed is never moved forward.
-pub(crate) const TIMER_STAYS_LATE: u8 = 19;
+pub const TIMER_STAYS_LATE: u8 = 19;
 /// A TTL of over a day silently becomes half an hour.
-pub(crate) const LONG_TTL_IS_REPLACED: u8 = 20;
+pub const LONG_TTL_IS_REPLACED: u8 = 20;
 /// A lookup tells the whole TTL as the time left.
-pub(crate) const TIME_LEFT_IS_FROZEN: u8 = 21;
+pub const TIME_LEFT_IS_FROZEN: u8 = 21;
 /// Once it has written 64 KiB, it saves no more items.
-pub(crate) const REWRITE_FORGETS_KEYS: u8 = 22;
+pub const REWRITE_FORGETS_KEYS: u8 = 22;
 /// It goes on after a failed fsync.
-pub(crate) const FSYNC_ERROR_IS_IGNORED: u8 = 23;
+pub const FSYNC_ERROR_IS_IGNORED: u8 = 23;
 /// It takes a checkpoint above the TTL for damage, and so cannot start after a restore.
-pub(crate) const STRICT_CHECKPOINTS: u8 = 24;
+pub const STRICT_CHECKPOINTS: u8 = 24;
 /// A restore keeps the backup's index.
-pub(crate) const RESTORED_INDEX: u8 = 25;
+pub const RESTORED_INDEX: u8 = 25;
 /// A restore announces nothing.
-pub(crate) const NO_WAIT: u8 = 26;
+pub const NO_WAIT: u8 = 26;
 /// A job frees an ended lease's items once more, whoever holds them by then.
-pub(crate) const LATE_SWEEP: u8 = 27;
+pub const LATE_SWEEP: u8 = 27;
 
 /// How long a change waits for others to share its save.
 const GROUP_COMMIT: Duration = Duration::from_millis(5);
@@ -86,14 +88,14 @@ const UNSERVED: [RequestKind; 5] = {
 type Responder = mpsc::Sender<Result<Response, RequestError>>;
 
 /// Where the state is kept.
-pub(crate) trait Store: Sized {
+pub trait Store: Sized {
     fn open(directory: &Path, bug: u8) -> Result<Self, HostError>;
     fn load(&mut self) -> Result<Option<String>, HostError>;
     fn save(&mut self, state: &str) -> Result<(), HostError>;
 }
 
 /// One file, which each save replaces.
-pub(crate) struct Replaced {
+pub struct Replaced {
     directory: PathBuf,
     bug: u8,
 }
@@ -128,7 +130,7 @@ impl Store for Replaced {
     }
 }
 
-pub(crate) struct Standby<const BUG: u8, S = Replaced> {
+pub struct Standby<const BUG: u8, S = Replaced> {
     config: Config,
     directory: PathBuf,
     lock: File,
@@ -462,8 +464,7 @@ impl<const BUG: u8, S: Store> Standby<BUG, S> {
 }
 
 /// The same host in a single process.
-#[allow(dead_code, reason = "only the simulator's tests use it")]
-pub(crate) struct Alone<const BUG: u8>(Standby<BUG>);
+pub struct Alone<const BUG: u8>(Standby<BUG>);
 
 impl<const BUG: u8> Host for Alone<BUG> {
     fn guarantees() -> Guarantees {
@@ -485,7 +486,7 @@ impl<const BUG: u8> Host for Alone<BUG> {
 }
 
 /// A line for the index, one for each lease, and one for each byte string.
-pub(crate) fn encode(index: LogIndex, snapshot: &Snapshot) -> String {
+pub fn encode(index: LogIndex, snapshot: &Snapshot) -> String {
     let lease = |it: &LeaseRecord| {
         format!(
             "lease {} {} {}\n",
@@ -505,7 +506,7 @@ pub(crate) fn encode(index: LogIndex, snapshot: &Snapshot) -> String {
     format!("{}\n{}", index.0, String::from_iter(lines))
 }
 
-pub(crate) fn decode(state: &str) -> Option<(LogIndex, Snapshot)> {
+pub fn decode(state: &str) -> Option<(LogIndex, Snapshot)> {
     let mut lines = state.lines();
     let index = LogIndex(lines.next()?.parse().ok()?);
     let mut snapshot = Snapshot::default();

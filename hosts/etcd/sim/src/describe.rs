@@ -1,13 +1,12 @@
 //! etcd's messages and writes as lines of a trace. Not a stable API.
 
 use lessor::LeaseId;
+pub(crate) use lessor_etcd::internal::describe::{
+    Subject, decode, header, key, keys, request, response, token,
+};
+use lessor_etcd::internal::describe::{list, verb, with_lease};
 use lessor_etcd::proto::mvccpb::{Event, KeyValue};
-use lessor_sim::server::{KeyRange, Note, NoteKind};
-
-pub(crate) use self::messages::{Subject, decode, header, key, keys, request, response, token};
-use self::messages::{list, verb, with_lease};
-
-mod messages;
+use lessor_sim::internal::server::{KeyRange, Note, NoteKind};
 
 /// The line for the events of one revision.
 #[must_use]

@@ -1,14 +1,15 @@
 //! What makes a transaction invalid in any state.
 
-use lessor_etcd::knobs::refusing::TXN_DEPTH;
+use lessor_etcd::Error;
+use lessor_etcd::internal::NodeLimits;
+use lessor_etcd::internal::knobs::refusing::TXN_DEPTH;
 use lessor_etcd::proto::etcdserverpb::request_op::Request;
 use lessor_etcd::proto::etcdserverpb::{RequestOp, TxnRequest};
-use lessor_etcd::{Error, NodeLimits};
 
 use super::contains;
 
 /// Every error that applies. The response may be any of them.
-pub(crate) fn defects(txn: &TxnRequest, limits: &NodeLimits) -> Vec<Error> {
+pub fn defects(txn: &TxnRequest, limits: &NodeLimits) -> Vec<Error> {
     let mut found = Vec::new();
     let mut total = 0;
     let mut note = |applies: bool, error| found.extend(applies.then_some(error));

@@ -1,4 +1,4 @@
-//! Random KV and watch requests, with every option. A few are invalid. The key space's fuzzer shares this file.
+//! Random KV and watch requests, with every option. A few are invalid.
 
 use lessor_etcd::proto::etcdserverpb::compare::TargetUnion;
 use lessor_etcd::proto::etcdserverpb::request_op::Request;
@@ -10,7 +10,7 @@ use lessor_etcd::proto::etcdserverpb::{
 use super::spec::{KeySpace, RESERVED_LEASE};
 
 /// A client's random numbers, and the state for which it draws its requests.
-pub(crate) trait Source {
+pub trait Source {
     fn random(&self) -> u64;
 
     fn latest<T>(&self, read: impl FnOnce(&KeySpace) -> T) -> T;
@@ -32,23 +32,23 @@ pub(crate) trait Source {
 const KEYS: [&str; 6] = ["a", "b", "b\0", "c", "cc", "e"];
 
 /// Picks a lease ID. There are few, so that they are reused.
-pub(crate) fn lease(client: &impl Source) -> i64 {
+pub fn lease(client: &impl Source) -> i64 {
     if client.one_in(15) { client.pick(&[0, RESERVED_LEASE]) } else { client.pick(&[1, 2, -3]) }
 }
 
 /// Picks a revision just before or after the current revision or the compaction revision.
-pub(crate) fn revision(client: &impl Source) -> i64 {
+pub fn revision(client: &impl Source) -> i64 {
     let (revision, compacted) = client.latest(|it| (it.revision(), it.compacted));
     let near = [revision, revision + 1, revision - client.below(9), revision - client.below(4)];
     if client.one_in(4) { compacted + client.below(3) - 1 } else { client.pick(&near) }
 }
 
-pub(crate) fn value(client: &impl Source) -> Vec<u8> {
+pub fn value(client: &impl Source) -> Vec<u8> {
     let length = client.pick(&[0, 1, 1, 6, 6, 6, 6, 6, 6, 6, 40, 250]);
     client.random().to_le_bytes().into_iter().cycle().take(length).collect()
 }
 
-pub(crate) fn put(client: &impl Source) -> PutRequest {
+pub fn put(client: &impl Source) -> PutRequest {
     let ignore_value = client.one_in(10);
     let ignore_lease = client.one_in(10);
     let is_given = |is_ignored: bool| !is_ignored || client.one_in(8);
@@ -62,13 +62,13 @@ pub(crate) fn put(client: &impl Source) -> PutRequest {
     }
 }
 
-pub(crate) fn delete(client: &impl Source) -> DeleteRangeRequest {
+pub fn delete(client: &impl Source) -> DeleteRangeRequest {
     let key = if client.one_in(40) { vec![0] } else { key(client) };
     let range_end = if client.one_in(2) { range_end(client) } else { Vec::new() };
     DeleteRangeRequest { key, range_end, prev_kv: client.one_in(2) }
 }
 
-pub(crate) fn range(client: &impl Source) -> RangeRequest {
+pub fn range(client: &impl Source) -> RangeRequest {
     let revision = |one_in| if client.one_in(one_in) { revision(client) } else { 0 };
     let choice = |count| if client.one_in(100) { count } else { client.below(count) };
     RangeRequest {
@@ -88,7 +88,7 @@ pub(crate) fn range(client: &impl Source) -> RangeRequest {
     }
 }
 
-pub(crate) fn txn(client: &impl Source) -> TxnRequest {
+pub fn txn(client: &impl Source) -> TxnRequest {
     let only_reads = client.one_in(4);
     let mut txn = level(client, only_reads, 3);
     if client.one_in(12) {
@@ -101,7 +101,7 @@ pub(crate) fn txn(client: &impl Source) -> TxnRequest {
     txn
 }
 
-pub(crate) fn watch(client: &impl Source) -> WatchCreateRequest {
+pub fn watch(client: &impl Source) -> WatchCreateRequest {
     let (revision, compacted) = client.latest(|it| (it.revision(), it.compacted));
     let near = [revision - client.below(9), revision + client.below(9), compacted - 1];
     let filters = [&[][..], &[], &[], &[], &[], &[0], &[1], &[1, 7, 1], &[1, 0]];
