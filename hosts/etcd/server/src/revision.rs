@@ -3,6 +3,9 @@
 
 use lessor::internal::MAX_CLOCK_SKEW_MICROS;
 
+#[cfg(test)]
+mod fuzzer;
+
 /// Revisions stay below this limit, because Lua's cjson prints larger numbers with rounded digits.
 const LIMIT: u64 = 100_000_000_000_000;
 /// The start of 2025, in microseconds since 1970. Counting from there stays below the limit until 2056.

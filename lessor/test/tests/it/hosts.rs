@@ -72,7 +72,7 @@ mistakes! {
     no_directory_sync: NO_DIRECTORY_SYNC breaks "S38",
     no_file_sync: NO_FILE_SYNC breaks "S43",
     stale_takeover: STALE_TAKEOVER breaks "S38, S40",
-    serves_unlocked: SERVES_UNLOCKED breaks "S38, S40, H3",
+    serves_unlocked: SERVES_UNLOCKED breaks "S38, S40, H3, H8",
     unsaved_token: UNSAVED_TOKEN breaks "S41",
     volatile_ids: VOLATILE_IDS breaks "S42",
     dirty_read: DIRTY_READ breaks "S38",

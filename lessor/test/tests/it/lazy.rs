@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use lessor::{Config, Error, Instant, Item, LeaseId, LogIndex, Request, Response, Ttl};
-use lessor_test::{Call, Guarantees, Host, HostError, RequestKind};
+use lessor_test::{Call, Guarantees, Host, HostError, RequestKind, Step, check};
 
-use crate::hosts::assert_found;
+use crate::hosts::{assert_found, grant, search};
 
 const CORRECT: u8 = 0;
 /// A renew does not look at the deadline.
@@ -115,7 +115,7 @@ impl<const BUG: u8> Host for Lazy<BUG> {
 
 #[test]
 fn correct_host_passes() {
-    assert_eq!(crate::hosts::search::<Lazy<CORRECT>>(0), None);
+    assert_eq!(search::<Lazy<CORRECT>>(0), None);
 }
 
 #[test]
@@ -126,4 +126,19 @@ fn renew_revives_an_expired_lease() {
 #[test]
 fn claim_keeps_the_expired_holder() {
     assert_found::<Lazy<KEEPS_OLD_HOLDER>, Lazy<CORRECT>>("S40");
+}
+
+#[test]
+fn probes_hide_the_revival() {
+    let id = LeaseId::new(1).unwrap();
+    let claim = Step::Call(Request::Claim { id, items: vec!["a".into()] });
+    let steps = [
+        Step::StopProbes,
+        grant(1, 3),
+        claim,
+        Step::Wait(9_000),
+        Step::Call(Request::Renew { id }),
+    ];
+    assert_eq!(check::<Lazy<REVIVES>>(&steps).unwrap_err().property(), "H2");
+    check::<Lazy<REVIVES>>(&steps[1..]).unwrap();
 }

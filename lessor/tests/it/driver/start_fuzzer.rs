@@ -73,7 +73,8 @@ struct Machine {
     micros: Option<u64>,
     engine: Option<Handle>,
     content: Content,
-    copy: Option<(Vec<u8>, Content)>,
+    /// A file, with its content and the clock when it was taken.
+    copy: Option<(Vec<u8>, Content, Option<u64>)>,
     /// The highest token that any copy has given since the clock was set back.
     token: LogIndex,
     ids: BTreeSet<LeaseId>,
@@ -124,12 +125,18 @@ impl Machine {
             Step::Lock => self.lock().await,
             Step::Stop => self.engine.take().unwrap().stop().await.unwrap(),
             Step::Copy => {
-                self.copy = Some((std::fs::read(&self.path).unwrap(), self.content.clone()));
+                self.copy =
+                    Some((std::fs::read(&self.path).unwrap(), self.content.clone(), self.micros));
             }
             Step::PutBack => {
-                let (bytes, content) = self.copy.clone().unwrap();
+                let (bytes, content, micros) = self.copy.clone().unwrap();
                 std::fs::write(&self.path, bytes).unwrap();
                 self.content = content;
+                // The snapshot of a virtual machine has its clock too. Only the salt then keeps IDs apart.
+                if micros.is_some() && case.one_in(2) {
+                    self.micros = micros;
+                    self.token = LogIndex(0);
+                }
             }
             Step::Announce => {
                 // A restore is often on another machine.

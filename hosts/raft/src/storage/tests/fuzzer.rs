@@ -237,12 +237,12 @@ impl Machine {
                 return Ok(());
             }
             Step::Resume => {
-                let result = self.recovery(false).resume(STORE.as_ref(), true);
+                let result = self.recovery(0).resume(STORE.as_ref(), true);
                 self.expected.handle_resume(result.as_ref().ok().copied());
                 case.reach("resumed", result?);
                 return Ok(());
             }
-            Step::CompactFile => return Ok(self.recovery(false).compact(STORE.as_ref())?),
+            Step::CompactFile => return Ok(self.recovery(0).compact(STORE.as_ref())?),
             Step::FailPower => {
                 let operations = case.below(case.pick(&[4, 12, 40]));
                 case.say(|| format!("    after {operations} writes and fsyncs"));

@@ -19,11 +19,12 @@ use crate::storage::model::Model;
 use crate::{OpenError, RaftError};
 
 pub(super) const RESTORED: &str = "/restored";
-const MIN_INDEX: LogIndex = LogIndex(1_000);
+/// A minute in microseconds, which a recovery adds if the store has reached its `min_index`.
+const SKEW: u64 = 60_000_000;
 
 impl Machine {
-    pub(super) fn recovery(&self, salvages: bool) -> Recovery {
-        Recovery { files: self.files.clone(), min_index: MIN_INDEX, salvages }
+    pub(super) fn recovery(&self, min_index: u64) -> Recovery {
+        Recovery { files: self.files.clone(), min_index: LogIndex(min_index), salvages: false }
     }
 
     /// Runs a procedure, and checks what a power loss leaves of its result.
@@ -31,10 +32,12 @@ impl Machine {
         let may_lose = step == Step::Salvage && self.expected.is_damaged();
         // The lease store may have applied entries that the journal has lost.
         let applied = if may_lose { self.stored_index() } else { 0 };
+        let min_index = case.pick(&[1_000, 2]);
+        let recovery = Recovery { salvages: step == Step::Salvage, ..self.recovery(min_index) };
         let result = if step == Step::Restore {
-            self.restore().map(|()| None)
+            self.restore(&recovery).map(|()| None)
         } else {
-            self.leave(step, may_lose).map(Some)
+            self.leave(&recovery, may_lose).map(Some)
         };
         case.say(|| match &result {
             Ok(Some(report)) => format!("    it reports: {report}"),
@@ -70,12 +73,6 @@ impl Machine {
         case.reach(if self.has_left { "left" } else { "restored" }, true);
         let stored = left.load().unwrap();
         assert!(
-            stored.applied == MIN_INDEX,
-            "expected index {MIN_INDEX}, but the store has {}",
-            stored.applied
-        );
-
-        assert!(
             stored.snapshot.leases.iter().any(LeaseRecord::is_announcement),
             "expected the store to announce its recovery, but it has no such row"
         );
@@ -102,26 +99,36 @@ impl Machine {
                 ends[0]
             );
         }
+        let index = stored.applied.0;
+        let indexes = Vec::from_iter(
+            logs.iter()
+                .map(|log| min_index + if log.last().max(applied) < min_index { 0 } else { SKEW }),
+        );
+        assert!(
+            indexes.contains(&index),
+            "expected index {}, but the store has {index}",
+            indexes[0]
+        );
         let found = Lineage::load(&left.database()).unwrap();
         assert!(
-            logs.iter().any(|log| lineage_after(log) == found),
+            logs.iter().any(|log| lineage_after(log, index) == found),
             "expected {:?}, but the procedure leaves {found:?}",
-            lineage_after(logs[0])
+            lineage_after(logs[0], index)
         );
     }
 
-    fn restore(&self) -> Result<(), OpenError> {
+    fn restore(&self, recovery: &Recovery) -> Result<(), OpenError> {
         let operations =
             || [STORE, JOURNAL].map(|path| Some(self.files.get(path).ok()?.operations()));
         let before = operations();
-        let result = self.recovery(false).restore(STORE.as_ref(), RESTORED.as_ref(), |it| it);
+        let result = recovery.restore(STORE.as_ref(), RESTORED.as_ref(), |it| it);
         assert!(operations() == before, "expected a restore to read its source, but it changes it");
         result.map(drop)
     }
 
-    fn leave(&self, step: Step, may_lose: bool) -> Result<Salvaged, OpenError> {
+    fn leave(&self, recovery: &Recovery, may_lose: bool) -> Result<Salvaged, OpenError> {
         let has_journal = self.files.get(JOURNAL).is_ok();
-        let report = self.recovery(step == Step::Salvage).leave(STORE.as_ref(), |it| it)?;
+        let report = recovery.leave(STORE.as_ref(), |it| it)?;
         if let Some(damage) = &report.damage {
             assert!(may_lose, "expected no loss, but the procedure reports that {damage}");
             let is_set_aside = self.files.get(format!("{JOURNAL}.damaged")).is_ok();
@@ -150,10 +157,10 @@ impl Machine {
 }
 
 /// A store that leaves adds its group's stores to its ancestors.
-fn lineage_after(log: &Model) -> Lineage {
+fn lineage_after(log: &Model, index: u64) -> Lineage {
     let mut lineage = Lineage::recovered_from(log.stores.as_ref().unwrap());
     lineage.merge(&log.lineage);
-    lineage.founded_at = MIN_INDEX.0;
+    lineage.founded_at = index;
     lineage
 }
 
