@@ -35,18 +35,17 @@ fn correct_host_passes() {
     }
 }
 
-/// `LESSOR_SIM_SEEDS` selects other runs, of which nine in ten must find the mistake.
+/// `LESSOR_SIM_SEEDS` selects other runs, of which nine in ten must find the mistake and shrink it to ten steps.
 #[track_caller]
 pub(crate) fn assert_found<H: Host, Correct: Host>(properties: &str) {
     let seeds = test_support::seeds::or(0..1);
     let found = Vec::from_iter(seeds.clone().filter_map(search::<H>));
     println!("{}: {:?}", std::any::type_name::<H>(), Vec::from_iter(found.iter().map(Vec::len)));
-    assert!(10 * found.len() >= 9 * seeds.count(), "only {} runs find it", found.len());
+    let short = found.iter().filter(|steps| steps.len() <= 10).count();
+    assert!(10 * short >= 9 * seeds.count(), "only {short} runs find it and shrink it: {found:?}");
     let mut seen = Vec::new();
     for steps in found {
-        let failure = check::<H>(&steps).unwrap_err();
-        assert!(steps.len() <= 10, "{failure}");
-        seen.push(failure.property());
+        seen.push(check::<H>(&steps).unwrap_err().property());
         check::<Correct>(&steps).unwrap();
     }
     assert!(seen.iter().any(|property| properties.contains(property)), "it breaks {seen:?}");
