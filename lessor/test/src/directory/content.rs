@@ -26,6 +26,8 @@ pub(super) struct Content {
     durable: Data,
     /// The shortest length since the last fsync, if that is below the durable one.
     truncated: Option<usize>,
+    /// What writes have added at the end since the last fsync. Any other growth is atomic.
+    appended: Range<usize>,
     /// The pages whose writes were seen since the last fsync.
     written: BTreeSet<usize>,
     /// Whether an fsync has read only such pages. All others may then have durable writes that
@@ -41,7 +43,17 @@ impl Content {
         self.cached.as_ref().unwrap_or(&self.durable)
     }
 
-    pub(super) fn before_write(&mut self, path: &Path, range: &Range<usize>) -> io::Result<()> {
+    /// `len` is the file's present length.
+    pub(super) fn before_write(
+        &mut self,
+        path: &Path,
+        len: usize,
+        range: &Range<usize>,
+    ) -> io::Result<()> {
+        if range.end > len {
+            let start = if self.appended.end == len { self.appended.start } else { len };
+            self.appended = start..range.end;
+        }
         let end = range.end.min(self.durable.len());
         let pages = (range.start / PAGE..end.div_ceil(PAGE)).filter(|_| self.is_partial);
         let unknown = Vec::from_iter(pages.filter(|page| !self.written.contains(page)));
@@ -72,6 +84,7 @@ impl Content {
     pub(super) fn sync(&mut self, path: &Path, range: Option<Range<usize>>) -> io::Result<()> {
         let file = File::open(path)?;
         self.cached = None;
+        self.appended = 0..0;
         if let Some(len) = self.truncated.take() {
             self.durable.set_len(len);
         }
@@ -117,7 +130,7 @@ impl Content {
     /// Leaves what a power cut does of a frozen file, and returns the first thing that it has lost.
     /// `seed` is that of the cut, and `salt` tells the files apart.
     pub(super) fn cut(&mut self, seed: u64, salt: u64) -> Option<String> {
-        let Self { durable, truncated, cached, .. } = take(self);
+        let Self { durable, truncated, appended, cached, .. } = take(self);
         self.durable = durable;
         let cached = cached?;
         if seed == 1 {
@@ -130,7 +143,7 @@ impl Content {
             if let Some(len) = truncated.filter(|_| random.next_u64().is_multiple_of(2)) {
                 left.set_len(len);
             }
-            let operations = operations(left, &cached);
+            let operations = operations(left, &cached, &appended);
             let mut fates = sample_fates(&operations, random.next_u64());
             // Writeback in order is common, and leaves an append that ends at a sector.
             if let [Operation::SetLen(_), Operation::SetLen(_), ..] = operations[..]
@@ -168,11 +181,11 @@ impl Content {
 }
 
 /// The changes of the length, and one write for each run of sectors that differ.
-fn operations(durable: &Data, cached: &Data) -> Vec<Operation> {
+fn operations(durable: &Data, cached: &Data, appended: &Range<usize>) -> Vec<Operation> {
     let mut operations = Vec::new();
     // The length of an appended file may reach the disk sector by sector.
     let boundary = cached.len().saturating_sub(1) / SECTOR * SECTOR;
-    if boundary > durable.len() {
+    if boundary > durable.len() && appended.contains(&boundary) {
         operations.push(Operation::SetLen(boundary));
     }
     if cached.len() != durable.len() {

@@ -116,7 +116,11 @@ impl Disk {
         match *call {
             FileCall::Write { file, ref range, is_durable } => {
                 let range = sizes(range);
-                self.with_content(file, |content| content.before_write(file, &range));
+                self.attempt(|disk| {
+                    let Some(node) = disk.find(file)? else { return Ok(()) };
+                    let len = size(disk.nodes[&node].metadata.len());
+                    disk.content(node).map_or(Ok(()), |it| it.before_write(file, len, &range))
+                });
                 let count = run()?;
                 let range = range.start..range.start + count.unsigned_abs();
                 self.was_written = true;

@@ -125,6 +125,18 @@ fn append_often_ends_at_a_sector() {
 }
 
 #[test]
+fn resize_is_atomic() {
+    for seed in 0..40 {
+        let (left, _) = after_cut(seed, |path| {
+            let file = open(path, OFlag::empty());
+            file.set_len(600).unwrap();
+            file.write_all_at(&[7; 600], 0).unwrap();
+        });
+        assert!([0, 600].contains(&left.unwrap().len()), "seed {seed}");
+    }
+}
+
+#[test]
 fn fuse_counts_operations() {
     for (operations, is_durable) in [(1, false), (2, true)] {
         let directory = Directory::new().unwrap();
