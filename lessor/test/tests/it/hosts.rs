@@ -35,17 +35,18 @@ fn correct_host_passes() {
     }
 }
 
-/// `LESSOR_SIM_SEEDS` selects other runs, of which nine in ten must find the mistake and shrink it to ten steps.
+/// `LESSOR_SIM_SEEDS` selects other runs, of which nine in ten must find the mistake.
 #[track_caller]
 pub(crate) fn assert_found<H: Host, Correct: Host>(properties: &str) {
     let seeds = test_support::seeds::or(0..1);
     let found = Vec::from_iter(seeds.clone().filter_map(search::<H>));
     println!("{}: {:?}", std::any::type_name::<H>(), Vec::from_iter(found.iter().map(Vec::len)));
-    let short = found.iter().filter(|steps| steps.len() <= 10).count();
-    assert!(10 * short >= 9 * seeds.count(), "only {short} runs find it and shrink it: {found:?}");
+    assert!(10 * found.len() >= 9 * seeds.count(), "only {} runs find it", found.len());
     let mut seen = Vec::new();
     for steps in found {
-        seen.push(check::<H>(&steps).unwrap_err().property());
+        let failure = check::<H>(&steps).unwrap_err();
+        assert!(steps.len() <= 10, "{failure}");
+        seen.push(failure.property());
         check::<Correct>(&steps).unwrap();
     }
     assert!(seen.iter().any(|property| properties.contains(property)), "it breaks {seen:?}");
