@@ -43,17 +43,7 @@ impl Content {
         self.cached.as_ref().unwrap_or(&self.durable)
     }
 
-    /// `len` is the file's present length.
-    pub(super) fn before_write(
-        &mut self,
-        path: &Path,
-        len: usize,
-        range: &Range<usize>,
-    ) -> io::Result<()> {
-        if range.end > len {
-            let start = if self.appended.end == len { self.appended.start } else { len };
-            self.appended = start..range.end;
-        }
+    pub(super) fn before_write(&mut self, path: &Path, range: &Range<usize>) -> io::Result<()> {
         let end = range.end.min(self.durable.len());
         let pages = (range.start / PAGE..end.div_ceil(PAGE)).filter(|_| self.is_partial);
         let unknown = Vec::from_iter(pages.filter(|page| !self.written.contains(page)));
@@ -63,7 +53,12 @@ impl Content {
         Ok(())
     }
 
-    pub(super) fn handle_write(&mut self, range: &Range<usize>) {
+    /// `len` is the file's length before the write.
+    pub(super) fn handle_write(&mut self, range: &Range<usize>, len: usize) {
+        if range.end > len {
+            let start = if self.appended.end == len { self.appended.start } else { len };
+            self.appended = start..range.end;
+        }
         self.written.extend(range.start / PAGE..range.end.div_ceil(PAGE));
     }
 

@@ -116,16 +116,12 @@ impl Disk {
         match *call {
             FileCall::Write { file, ref range, is_durable } => {
                 let range = sizes(range);
-                self.attempt(|disk| {
-                    let Some(node) = disk.find(file)? else { return Ok(()) };
-                    let len = size(disk.nodes[&node].metadata.len());
-                    disk.content(node).map_or(Ok(()), |it| it.before_write(file, len, &range))
-                });
+                let len = self.with_content(file, |content| content.before_write(file, &range));
                 let count = run()?;
                 let range = range.start..range.start + count.unsigned_abs();
                 self.was_written = true;
                 self.with_content(file, |content| {
-                    content.handle_write(&range);
+                    content.handle_write(&range, len);
                     Ok(())
                 });
                 if is_durable {
@@ -225,10 +221,18 @@ impl Disk {
         unwatched(|| work(self)).map_err(|error| _ = self.error.get_or_insert(error)).ok()
     }
 
-    fn with_content(&mut self, file: &Path, work: impl FnOnce(&mut Content) -> io::Result<()>) {
+    /// Works on a file's content, if it is known, and returns the length that the file had before.
+    fn with_content(
+        &mut self,
+        file: &Path,
+        work: impl FnOnce(&mut Content) -> io::Result<()>,
+    ) -> usize {
         self.attempt(|disk| {
-            disk.find(file)?.and_then(|node| disk.content(node)).map_or(Ok(()), work)
-        });
+            let Some(node) = disk.find(file)? else { return Ok(0) };
+            disk.content(node).map_or(Ok(()), work)?;
+            Ok(size(disk.nodes[&node].metadata.len()))
+        })
+        .unwrap_or_default()
     }
 
     fn resize(&mut self, file: &Path, len: usize, run: Run<'_>) -> Result<isize, Errno> {

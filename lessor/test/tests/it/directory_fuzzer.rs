@@ -16,6 +16,8 @@ const FUZZER: Fuzzer = Fuzzer {
 /// The first two are in one directory, and the others in a second.
 const NAMES: [&str; 4] = ["a", "b", "sub/a", "sub/b"];
 const SECTOR: usize = 512;
+/// The greatest length of a file.
+const SECTORS: usize = 3;
 
 #[test]
 fn fuzzer() {
@@ -28,6 +30,7 @@ fn fuzzer() {
                 offers.add(when(exists, 4), Step::Write(name));
                 offers.optional(when(exists, 2), Step::WriteSynchronously(name));
                 offers.optional(when(exists, 1), Step::Truncate(name));
+                offers.optional(when(exists, 2), Step::Extend(name));
                 offers.add(when(exists, 3), Step::Rename(name));
                 offers.optional(when(exists, 1), Step::Delete(name));
                 offers.add(when(exists, 1), Step::SyncFile(name));
@@ -47,6 +50,7 @@ enum Step {
     Write(usize),
     WriteSynchronously(usize),
     Truncate(usize),
+    Extend(usize),
     Rename(usize),
     Delete(usize),
     SyncFile(usize),
@@ -71,6 +75,8 @@ struct Content {
     durable: Vec<u8>,
     /// Whether the file was emptied since its length was last synced.
     is_truncated: bool,
+    /// The lengths since then. An append passes through each sector, but a resize is atomic.
+    lengths: Vec<usize>,
 }
 
 impl Model {
@@ -94,8 +100,16 @@ impl Model {
             Step::WriteSynchronously(name) => self.write(case, name, OFlag::O_DSYNC),
             Step::Truncate(name) => {
                 File::create(self.path(name)).unwrap();
-                self.content(name).cached.clear();
+                self.content(name).resize(0);
                 self.content(name).is_truncated = true;
+            }
+            Step::Extend(name) => {
+                // A write that fails has appended nothing.
+                let read_only = File::open(self.path(name)).unwrap();
+                read_only.write_all_at(&[1; SECTORS * SECTOR], 0).unwrap_err();
+                let file = File::options().write(true).open(self.path(name)).unwrap();
+                file.set_len((SECTORS * SECTOR) as u64).unwrap();
+                self.content(name).resize(SECTORS);
             }
             Step::Rename(from) => {
                 let to = from ^ case.pick(&[1, 1, 2]);
@@ -126,13 +140,14 @@ impl Model {
     }
 
     fn write(&mut self, case: &Case<Step>, name: usize, flags: OFlag) {
-        let sector = case.index(3);
+        let sector = case.index(SECTORS);
         self.last_byte += 1;
         let byte = self.last_byte;
         case.say(|| format!("{byte} to sector {sector}"));
         let file = File::options().write(true).custom_flags(flags.bits()).open(self.path(name));
         file.unwrap().write_all_at(&[byte; SECTOR], (sector * SECTOR) as u64).unwrap();
-        let Content { cached, durable, is_truncated } = self.content(name);
+        let Content { cached, durable, is_truncated, lengths } = self.content(name);
+        lengths.extend(cached.len()..=sector + 1);
         cached.resize(cached.len().max(sector + 1), 0);
         cached[sector] = byte;
         if flags == OFlag::O_DSYNC {
@@ -141,6 +156,7 @@ impl Model {
             }
             durable.resize(cached.len(), 0);
             durable[sector] = byte;
+            lengths.clear();
         }
     }
 
@@ -196,17 +212,22 @@ impl Model {
 
 impl Content {
     fn synced(sectors: Vec<u8>) -> Self {
-        Self { cached: sectors.clone(), durable: sectors, is_truncated: false }
+        Self { cached: sectors.clone(), durable: sectors, ..Self::default() }
+    }
+
+    fn resize(&mut self, sectors: usize) {
+        self.cached.resize(sectors, 0);
+        self.lengths.push(sectors);
     }
 
     fn may_become(&self, found: &[u8], seed: u64) -> bool {
-        let Self { cached, durable, is_truncated } = self;
+        let Self { cached, durable, is_truncated, lengths } = self;
         let is_between = |old: &[u8]| {
             let is_old_or_new = |(sector, byte)| {
                 byte == old.get(sector).unwrap_or(&0) || Some(byte) == cached.get(sector)
             };
-            let lengths = cached.len().min(old.len())..=cached.len().max(old.len());
-            lengths.contains(&found.len()) && found.iter().enumerate().all(is_old_or_new)
+            (found.len() == old.len() || lengths.contains(&found.len()))
+                && found.iter().enumerate().all(is_old_or_new)
         };
         match seed {
             0 => found == durable,
