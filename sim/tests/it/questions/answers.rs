@@ -69,6 +69,26 @@ fn answer_is_that_of_the_last_attempt() {
 }
 
 #[test]
+fn until_none_sends_one_attempt() {
+    let file = short(
+        "step = [{ grant = { lease = 7, ttl = '30s' } }, { kill = { member = 'all', for = '3s' } },
+        { at = '+0s', revoke = { lease = 7, until = 'none', answer = 'unknown' } }]",
+    );
+    clean(&file, 0);
+    assert_missed(&edited(&file, "until = 'none', ", ""), "was answered ok");
+}
+
+#[test]
+fn until_keeps_the_refusal_of_a_retry() {
+    let file = short(
+        "step = [{ lose-answers = { member = 'all', for = '1s' } },
+        { at = '+0s', grant = { lease = 7, ttl = '30s', until = 'exists', answer = 'exists' } }]",
+    );
+    clean(&file, 0);
+    assert_missed(&edited(&file, "until = 'exists', ", ""), "was answered ok");
+}
+
+#[test]
 fn older_file_stops_at_its_answer() {
     let old = clean(&format!("schema = 12\n{DEMOTED}"), 0);
     let new = clean(&short(&edited(DEMOTED, "answer", "until = 'not-primary', answer")), 0);
@@ -109,7 +129,11 @@ fn demotion_that_ends_by_itself_is_vacuous() {
     assert!(findings(&report)[0].contains("set `log.name = \"local\"`"), "{:?}", findings(&report));
     assert_missed(&format!("{file}\nlog.name = 'local'"), "lease 7 is present");
     // Another member takes over.
-    clean(&edited(&file, "members = 1", "members = 3"), 0);
+    let cluster = edited(&file, "members = 1", "members = 3");
+    clean(&cluster, 0);
+    // The modelled log elects after the response, and may elect the same member.
+    let modelled = format!("{cluster}\nlog.name = 'modelled'");
+    assert!((0..10).any(|seed| replay(&modelled, seed).verdict() == Verdict::Clean));
 }
 
 #[test]
