@@ -49,6 +49,18 @@ fn why_and_shrink_show_the_deciding_event() {
     assert_eq!(Vec::from_iter(unexplained).join("\n"), "");
 }
 
+/// A file in which lease 1 never gets the item would miss the expectation too.
+#[test]
+fn shrunk_file_loses_what_the_original_has_lost() {
+    let text = format!(
+        "schema = 13\nlog.name = 'local'\nexpect = [{{ lease = 1, items = ['a', 'b'] }}]
+        step = [{LEASES}, {{ attach = {{ lease = 2, items = ['a'] }} }}]"
+    );
+    let here = Directory::with(&[("a.toml", &text)]);
+    let printed = here.sim("shrink a.toml -o b.toml --time 1h", 1);
+    assert!(printed.contains("attach a, b to lease 1"), "{printed}");
+}
+
 #[test]
 fn why_says_that_it_cannot_name_a_cause() {
     let text = "schema = 13\nlog.name = 'local'\nstep = [{ renew = { lease = 1, answer = 'ok' } }]";
