@@ -4,7 +4,7 @@ use std::sync::Barrier;
 use std::{fs, thread};
 
 use proptest::prelude::*;
-use redb::{ReadableDatabase as _, StorageBackend as _};
+use redb::ReadableDatabase as _;
 use test_support::disk::{Disk, Fault, Power};
 
 use super::overlay::{BLOCK, Overlay};
