@@ -5,7 +5,7 @@ use std::fmt::{self, Debug};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -33,6 +33,8 @@ pub struct Host {
     operator: process::Process,
     network: Arc<ClientNetwork>,
     client: usize,
+    /// The last time that any process of this host has read from the wall clock.
+    last_unix_micros: Arc<AtomicU64>,
 }
 
 /// One run of a program on a [`Host`]. Its tasks run on the operator's tokio runtime until the process ends.
@@ -41,6 +43,7 @@ pub struct Process {
     life: process::Process,
     network: Arc<ClientNetwork>,
     clock: TokioRuntime,
+    last_unix_micros: Arc<AtomicU64>,
     disk: FaultyDisk,
     files: Arc<DiskFiles>,
     was_interrupted: Arc<AtomicBool>,
@@ -82,7 +85,12 @@ impl<S: Debug + Send + 'static> Client<S> {
     #[must_use]
     pub fn host(&self, name: &str, max_latency: Duration) -> Host {
         let client = self.process.shared.world().add_host(name, max_latency);
-        Host { operator: self.process.clone(), network: self.network.clone(), client }
+        Host {
+            operator: self.process.clone(),
+            network: self.network.clone(),
+            client,
+            last_unix_micros: Arc::default(),
+        }
     }
 }
 
@@ -102,6 +110,7 @@ impl Host {
             life,
             network: self.network.clone(),
             clock: TokioRuntime::new(),
+            last_unix_micros: self.last_unix_micros.clone(),
             disk: volume.0.clone(),
             files: Arc::new(DiskFiles {
                 mount: volume.0.mount().with_cache(cache_bytes),
@@ -287,8 +296,14 @@ impl Platform for Process {
         Some(Arc::new(self.clone()))
     }
 
+    /// Starts and disk operations take no virtual time, but a real clock advances during them. So
+    /// each reading is at least a millisecond after the last. Otherwise a repeated recovery would
+    /// mistake the index of its first attempt for that of a faster clock.
     fn unix_micros(&self) -> u64 {
-        self.life.shared.time.unix_micros()
+        let earliest = self.last_unix_micros.load(Ordering::Relaxed) + 1_000;
+        let now = self.life.shared.time.unix_micros().max(earliest);
+        self.last_unix_micros.store(now, Ordering::Relaxed);
+        now
     }
 }
 
