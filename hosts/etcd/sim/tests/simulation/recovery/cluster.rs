@@ -117,7 +117,13 @@ impl Cluster {
         loop {
             self.spawn(machine, start);
             let process = machine.process();
-            if self.run.interrupts() {
+            // A forced start rewrites the store in its first steps, so those get further faults.
+            if matches!(start, Start::Forced | Start::Salvaged)
+                && self.run.setting("interrupted-forces").is_some()
+                && self.run.one_in(2)
+            {
+                machine.arm(10);
+            } else if self.run.interrupts() {
                 machine.arm(40);
             }
             let is_decided =

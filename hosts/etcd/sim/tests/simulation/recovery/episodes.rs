@@ -9,13 +9,14 @@ use super::remote::RemoteClient;
 use super::run::Run;
 
 /// The episodes that configure the whole run, each with its chance in percent.
-const SETTINGS: [(&str, u32); 7] = [
+const SETTINGS: [(&str, u32); 8] = [
     ("three-members", 60),
     ("five-members", 17),
     ("grown-from-one", 30),
     ("slow-network", 67),
     ("remote-client", 30),
     ("interrupted-commands", 90),
+    ("interrupted-forces", 60),
     ("recoveries-wait", 40),
 ];
 
