@@ -6,11 +6,11 @@ use lessor::backend::RedbBackend;
 use lessor::redb::{Database, ReadableTable as _};
 use lessor::{LogIndex, MemberId};
 use lessor_raft::internal::{Advice, Diagnosis, Recovery};
-use lessor_raft::{Admin, BarCause, Config, OpenError, RaftError, Security};
+use lessor_raft::{BarCause, Config, OpenError, RaftError};
 
 use crate::bystanders::{addresses, assert_serve, copied, production, restored, start_all};
 use crate::cluster::{assert_revisions_rise, member, put};
-use crate::pasts::forced;
+use crate::pasts::{add, admin, forced};
 use crate::process::{Server, eventually, served};
 use crate::recovery::{STORE, file};
 use crate::released::unpack;
@@ -39,22 +39,10 @@ fn store_in<'a>(message: &'a str, command: &str) -> &'a str {
     rest.split_once("'`").expect(message).0
 }
 
-fn admin(address: &str) -> Admin {
-    Admin::new(&Security::None, "leases", MemberId(0), address)
-}
-
 fn start_empty(id: usize, peers: &[String]) -> Server {
     let mut server = member(id, peers, "--initial-cluster-state existing");
     server.spawn();
     server
-}
-
-async fn add(leader: &str, server: &mut Server, address: &str) {
-    server.logged("member started").await;
-    let id = admin(address).roster().await.unwrap().member;
-    let leader = admin(leader);
-    eventually(async || leader.promote().await.is_ok() && leader.add(id).await.is_ok()).await;
-    server.ready().await;
 }
 
 /// A cluster after a rolling restart, which has 43 keys.

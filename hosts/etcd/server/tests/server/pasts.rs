@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use lessor::MemberId;
-use lessor_raft::{Admin, MemberState, Security};
+use lessor_raft::{Admin, MemberState, RosterEntry, Security};
 use test_support::ports::free_address;
 use test_support::timing::{self, assert_timely};
 use tokio::net::{TcpListener, TcpStream};
@@ -19,7 +19,7 @@ use crate::recovery::{STORE, file, put_keys};
 
 pub(crate) const JOIN: &str = "--initial-cluster-state existing";
 
-fn admin(address: &str) -> Admin {
+pub(crate) fn admin(address: &str) -> Admin {
     Admin::new(&Security::None, "leases", MemberId(0), address)
 }
 
@@ -30,6 +30,10 @@ pub(crate) async fn add(leader: &str, server: &mut Server, address: &str) {
     let leader = admin(leader);
     eventually(async || leader.promote().await.is_ok() && leader.add(id).await.is_ok()).await;
     server.ready().await;
+    // Clusters conflict only at a committed address, which follows the member's next gossip.
+    let is_listed = |entry: &RosterEntry| entry.member == id && entry.address.is_some();
+    eventually(async || leader.roster().await.is_ok_and(|it| it.members.iter().any(is_listed)))
+        .await;
 }
 
 async fn remove(leader: &str, id: MemberId) {
