@@ -170,7 +170,8 @@ upgrade_recovered_member() {
     start_cluster release 1
     stop 1 TERM
     start_member 1 --force-new-cluster
-    await 60 'the forced member' is_healthy 1
+    # A forced member serves after a little over a minute.
+    await 120 'the forced member' is_healthy 1
     lease=$(ctl lease grant 600 | cut -d ' ' -f 2)
     programs_of[1]=$programs/lessor-server
     LESSOR_LOCK_TTL=1h restart 1
